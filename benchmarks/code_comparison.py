@@ -1,8 +1,8 @@
 """Comparing two code bundles for a recovery, beside parsing both with `ast.parse`.
 
 The source is 1 MiB of the installed `rich`, under another name. Each module has a task that uses all its definitions,
-and one task is edited. The larger bundle has ten such packages, and ten times the tasks. The times are CPU times, of the
-server's side and of the comparing process with its start. Memory is the peak growth of the calling process.
+and one task is edited. The larger bundle has ten such packages, and ten times the tasks. The times are CPU times, of
+the server's side and of the comparing process with its start. Memory is the peak growth of the calling process.
 """
 
 from __future__ import annotations

@@ -38,6 +38,9 @@ from flyteidl2.workflow.tracked_run_service_connect import TrackedRunServiceClie
 from tests.support.databases import migrated
 
 from wingbeat.control import Builder, ControlPlane, ControlSettings, LogLine
+from wingbeat.control.data.code_workers import ComparisonWorkers
+from wingbeat.control.edits import worker
+from wingbeat.control.edits.verdicts import encode
 from wingbeat.database import open_database
 from wingbeat.images.environments import Environments
 from wingbeat.images.resolve import Base, Here, Named
@@ -225,8 +228,22 @@ def more_settings() -> dict[str, Any]:
     return {}
 
 
+async def _compare_in_this_process(self: Any, request: worker.Request, uris: list[str], lines: list[bytes]) -> None:
+    stream = io.BytesIO(b"".join([await self._storage.get(uri) for uri in uris]))
+    lines += [encode(each).encode() for each in worker.results(request, stream)]
+
+
 @pytest.fixture
-async def plane(tmp_path: Path, database_at: Path | str, more_settings: dict[str, Any]) -> AsyncIterator[Plane]:
+async def plane(
+    tmp_path: Path,
+    database_at: Path | str,
+    more_settings: dict[str, Any],
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
+) -> AsyncIterator[Plane]:
+    monkeypatch.setattr("wingbeat.control.workflow.enqueue.DECISION_SECONDS", 300)  # These clients do not retry.
+    if "starts_processes" not in request.fixturenames:
+        monkeypatch.setattr(ComparisonWorkers, "_run", _compare_in_this_process)
     db = await open_database(migrated(database_at))
     store = SqlStore(db)
     storage = open_storage(str(tmp_path / "data"))

@@ -17,15 +17,23 @@ from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction, TaskAction, TraceAction
 from tests.control.test_recovery import OUTPUTS, recovers, reuses_trace, runs
 
-from wingbeat.control.data import bundles
+from wingbeat.control.data import code_workers
 from wingbeat.control.data.blobs import bundle_uri
-from wingbeat.control.edits.comparison import Verdict, compare
+from wingbeat.control.edits.comparison import compare
+from wingbeat.control.edits.verdicts import Verdict
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.reuse import Calls
 from wingbeat.server.console.query import ActionQuery
 from wingbeat.server.console.reuse import recovery_report
 
-FLOW = b"import flyte\nenv = flyte.TaskEnvironment('env')\nRATE = 2\n@env.task\ndef main():\n    return RATE\n"
+FLOW = b"""import flyte
+env = flyte.TaskEnvironment('env')
+RATE = 2
+@env.task
+def main():
+    open('data.csv')
+    return RATE
+"""
 FILES = {"flow.py": FLOW, "data.csv": b"1"}
 EDITED = {**FILES, "flow.py": FLOW.replace(b"2", b"3")}
 ELSEWHERE = {**FILES, "flow.py": FLOW + b"def unused(): ...\n"}
@@ -101,7 +109,7 @@ async def reasons(plane, run):
     [
         ({}, {"files": EDITED}, "`RATE`"),
         ({}, {"files": {**FILES, "data.csv": b"2"}}, "the file data.csv"),
-        ({}, {"files": {"flow.py": FLOW, "other.csv": b"1"}}, "the files data.csv and other.csv"),
+        ({}, {"files": {"flow.py": FLOW, "other.csv": b"1"}}, "the file data.csv"),
         ({"pod": True}, {"files": EDITED}, "`RATE`"),
         ({"kind": "--pkl"}, {"files": ELSEWHERE}, "the pickled bundle"),
         ({"kind": ""}, {"version": "v2"}, "the version"),
@@ -120,7 +128,7 @@ async def test_with_other_code_everything_runs_again_and_says_why(plane, code, b
 
 
 async def test_an_edit_elsewhere_reuses_everything_and_the_bundles_are_compared_once(plane, code, monkeypatch):
-    monkeypatch.setattr("wingbeat.control.data.code.compare", compared := Mock(wraps=compare))
+    monkeypatch.setattr("wingbeat.control.edits.worker.compare", compared := Mock(wraps=compare))
     await play(plane, "first", await code())
     assert await play(plane, "second", await code(ELSEWHERE), "first") == ALL
     assert {(each.name, each.count) for each in (await report(plane, "second")).reused} == {
@@ -246,12 +254,12 @@ async def test_an_answer_is_not_reused_for_another_question(plane, code):
     assert await play(plane, "second", await code(), "first", prompt="Delete?") == {"child", "draw"}
 
 
-@pytest.mark.parametrize("problem", ["deleted", "damaged", "INSPECT_BYTES", "SOURCE_BYTES"])
+@pytest.mark.parametrize("problem", ["deleted", "damaged", "unpacked", "source"])
 async def test_a_bundle_that_cannot_be_compared_counts_as_changed(plane, code, problem, monkeypatch):
     await play(plane, "first", old := await code())
     uri = bundle_uri(old.task_template)
-    if problem.isupper():
-        monkeypatch.setattr(bundles, problem, 4)
+    if problem in code_workers.Limits._fields:
+        monkeypatch.setattr(code_workers, "LIMITS", code_workers.Limits(**{problem: 4}))
     else:
         Path(uri).parent.chmod(0o700)
         Path(uri).unlink()

@@ -8,15 +8,15 @@ from unittest import mock
 
 from tests.edits.running import check
 
-from wingbeat.control.edits import comparison, modules, program, uses
+from wingbeat.control.edits import comparison, effects, graph, modules, scanner
 
 _differing, _through = comparison._differing, modules.Modules._through
-_function = uses.Scanner._function
+_scan = scanner.Scanner.__init__
 
 
-def _without_defaults(self, node, scope):
-    with mock.patch.object(node.args, "defaults", []):
-        _function(self, node, scope)
+def _without_docstrings(self, *arguments):
+    _scan(self, *arguments)
+    self.scan.docstring = ""
 
 
 def _without_stars(self, each, *arguments):
@@ -25,18 +25,18 @@ def _without_stars(self, each, *arguments):
 
 
 MUTANTS = {
-    "code that runs at import": (program.Program, "_is_effect", lambda self, statement: False),
-    "calls at import": (program.Program, "_active", frozenset()),
-    "decorators that register": (program, "_only_wraps", lambda node, depth: True),
-    "base classes that register": (program.Program, "_is_plain_base", lambda self, statement: True),
-    "dynamic look-ups": (program.Program, "_reaches", lambda self, statement: ()),
-    "the order of imports": (comparison, "_orders", lambda *arguments: {}),
+    "code that runs at import": (effects.Effects, "_is_effect", lambda self, statement: False),
+    "calls at import": (effects.Effects, "_is_active", lambda self, statements: False),
+    "decorators that register": (effects, "_only_wraps", lambda node, depth: True),
+    "base classes that register": (effects.Effects, "_is_plain_base", lambda self, statement: True),
+    "dynamic look-ups": (graph.Graph, "_reaches", lambda *arguments: ()),
+    "the order of imports": (comparison, "reordered", lambda *arguments: {}),
     "data files": (comparison, "_differing", lambda a, b: [e for e in _differing(a, b) if e.endswith(".py")]),
-    "defaults": (uses.Scanner, "_function", _without_defaults),
-    "global statements": (uses, "_declared_global", lambda body: set()),
-    "docstrings": (comparison, "_digests", lambda of, closure, _: {s: of.digest(s) for s in closure.statements}),
+    "defaults": (scanner.Scanner, "_defaults", lambda *arguments: None),
+    "global statements": (scanner, "_declared_global", lambda body: set()),
+    "docstrings": (scanner.Scanner, "__init__", _without_docstrings),
     "star imports": (modules.Modules, "_through", _without_stars),
-    "decorators": (uses.Scanner, "_decorate", lambda self, decorators, scope: None),
+    "decorators": (scanner.Scanner, "_decorate", lambda self, node, scope: None),
 }
 RARE = {
     "data files": "data file",

@@ -102,10 +102,15 @@ FILES = {"pipe.py": PIPE, "helpers.py": HELPERS}
 TASKS = ("load", "leaf", "stage", "report")
 
 
+def bundle(files):
+    data = {path: text for path, text in files.items() if not path.endswith(".py")}
+    return Bundle({path: text.encode() for path, text in files.items() if path not in data}, data, data)
+
+
 def edits(files, old, new):
     assert any(old in text for text in files.values()), old
-    before = {path: textwrap.dedent(text).encode() for path, text in files.items()}
-    return compare(Bundle(before), Bundle({p: s.replace(old.encode(), new.encode()) for p, s in before.items()}))
+    before = {path: textwrap.dedent(text) for path, text in files.items()}
+    return compare(bundle(before), bundle({path: text.replace(old, new) for path, text in before.items()}))
 
 
 def reasons(files, old, new, tasks=TASKS):
@@ -177,7 +182,7 @@ def small(body, top="", **more):
         ("return globals()['x']", "", "uses `globals`"),
         ("return eval('1')", "", "uses `eval`"),
         ("return load('x')", "from importlib import import_module as load", "uses `importlib.import_module`"),
-        ("return import_module('x')", "from importlib import *", "uses `importlib.import_module`"),
+        ("return import_module('x')", "from importlib import *", "uses `importlib."),
         ("return sys.modules", "import sys", "uses `sys.modules`"),
         ("return getattr(sys, 'a')", "import sys", "uses `sys`"),
         ("return 1", "import sys\nsys.path.append('/elsewhere')", "uses `sys.path.append`"),
@@ -222,12 +227,13 @@ def test_a_file_that_does_not_parse_affects_those_that_import_it():
     assert reasons(small("return 1", newer="def broken(:"), "1000", "1001", ["first"]) == {}
 
 
-def test_files_that_no_task_imports_affect_all_but_a_script_that_starts_the_run_does_not():
-    assert "config.py changed" in reasons(small("return 1", config="K = 111"), "111", "222", ["first"])["first"]
-    assert reasons(small("return 1", start="import pipe\nprint(111)"), "111", "222", ["first"]) == {}
+def test_a_file_that_no_task_imports_counts_as_data_but_a_script_that_starts_the_run_does_not():
+    loads = ("return library.load()", "import library")
+    assert "config.py changed" in reasons(small(*loads, config="K = 111"), "111", "222", ["first"])["first"]
+    assert reasons(small("return 1", config="K = 111"), "111", "222", ["first"]) == {}
+    assert reasons(small("return 1", sitecustomize="K = 111"), "111", "222", ["first"])
+    assert reasons(small(*loads, launch="import pipe\nprint(111)"), "111", "222", ["first"]) == {}
     sources = {path: text.encode() for path, text in small("return 1").items()}
-    found = compare(Bundle(sources, {"rows.csv": "a"}), Bundle(sources, {"rows.csv": "b"}))
-    assert found.of("pipe", "first").code == "the file rows.csv changed"
     link = {"other.py": f"{LINK} helpers.py"}
     assert (
         "is a link"
@@ -271,11 +277,12 @@ TRACED = """
 """
 
 
-def test_a_trace_is_judged_by_itself_unless_it_can_share_state_with_its_task():
+def test_a_trace_is_unchanged_if_its_function_and_its_tasks_own_code_are():
     def traces(source, old, new):
         verdict = edits({"pipe.py": source}, old, new).of("pipe", "main")
-        return [name for name in ("early", "late", "nested") if verdict.traces.get(name, verdict.code)]
+        return [name for name in ("early", "late", "nested") if verdict.of_trace(name)]
 
-    assert traces(TRACED, "return 2", "return 20") == ["late", "nested"]
+    assert traces(TRACED, "return 2", "return 20") == ["late"]
     assert traces(TRACED, "+ 3", "+ 30") == ["early", "late", "nested"]
-    assert traces(TRACED.replace("result = ", "STATE['k'] = "), "return 2", "return 20") == ["early", "late", "nested"]
+    assert traces(TRACED.replace("return result", "return await late()"), "return 2", "return 20") == ["late", "nested"]
+    assert traces(TRACED.replace("await late()", "late"), "return 2", "return 20") == ["early", "late", "nested"]

@@ -41,7 +41,11 @@ export function Recovered({ ended }: { ended?: string }) {
 
 /** Cache hits that other code computed. The root action has those of its whole run. */
 export function StaleHits({ action }: { action?: string }) {
-  const { data } = useResource("stale-hits", { run: useNamed().name, action }, ONCE);
+  const { data } = useResource(
+    "stale-hits",
+    { run: useNamed().name, action },
+    { ...ONCE, staleTime: Infinity, refetchInterval: (query) => (query.state.data?.comparing ? 1000 : false) },
+  );
   if (!data?.hits.length) return null;
   return (
     <Notice state="waiting">

@@ -109,6 +109,8 @@ def cache_lines(get: Get, project: str, domain: str, run: str, action: str = ROO
     stale = _fetch(get, StaleHits, "stale-hits", project, domain, run, action)
     lines = [f"Cache miss: {miss.reason}"] if miss.reason else []
     lines += [f"Warning: {names_of_calls([hit])} {hit.reason}" for hit in stale.hits[:SHOWN]]
+    if stale.comparing:
+        lines.append(f"Cache hits came from other code, which is still being compared. Check with: wingbeat why {run}")
     return [*lines, stale.advice] if stale.hits else lines
 
 

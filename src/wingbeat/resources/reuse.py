@@ -63,3 +63,5 @@ class StaleHits(msgspec.Struct, frozen=True):
 
     hits: tuple[Calls, ...] = ()
     advice: str = ""
+    comparing: bool = False
+    """Whether some code is still being compared, so that a later request may find more."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import datetime as dt
 import posixpath
+import re
 import shlex
 import tarfile
 import time
@@ -27,6 +28,8 @@ from wingbeat.storage.transfer import reading
 INSPECT_SECONDS = 10.0
 INSPECT_BYTES = 2 << 30
 """Of the content of an archive, unpacked. What is behind these limits is not looked at."""
+SEARCH_BYTES = 4 << 20
+"""Of a Python file that is searched."""
 KEPT_ANSWERS = 1000
 
 _GZIP = b"\x1f\x8b"
@@ -125,6 +128,23 @@ def _inspect_archive(storage: Storage, uri: str) -> str:
             words = str(error).partition("\n")[0] or "it is truncated"
             return f"is not a tar archive ({words}). {_ANEW}"
     return ""
+
+
+def may_contain(storage: Storage, uri: str, pattern: re.Pattern[bytes]) -> bool:
+    """False only for an archive with Python files, none of which has the pattern. Raises what `reading` does."""
+    has_source = False
+    with reading(storage, uri) as (_, pieces):
+        try:
+            reader: Any = _Reader(pieces(0, -1), time.monotonic() + INSPECT_SECONDS)
+            with tarfile.open(fileobj=reader, mode="r|*") as archive:
+                for member in archive:
+                    if member.isfile() and member.name.endswith(".py") and (file := archive.extractfile(member)):
+                        if member.size > SEARCH_BYTES or pattern.search(file.read()):
+                            return True
+                        has_source = True
+        except (_Enough, *_BROKEN):  # Such as a pickle
+            return True
+    return not has_source
 
 
 def escapes(member: tarfile.TarInfo) -> str:

@@ -18,7 +18,8 @@ import structlog
 from wingbeat.control.edits.verdicts import Edits, encode
 from wingbeat.control.edits.worker import OUT_OF_MEMORY, Limits, Request
 from wingbeat.storage import Storage
-from wingbeat.storage.transfer import reading, unreachable
+from wingbeat.storage.protocol import unreachable
+from wingbeat.storage.transfer import reading
 
 log = structlog.get_logger("wingbeat.control")
 
@@ -90,11 +91,17 @@ class ComparisonWorkers:
 
     async def _run(self, request: Request, uris: list[str], lines: list[bytes]) -> None:
         """Appends the worker's output to `lines`. The process has ended when it returns or raises."""
-        command = [sys.executable, "-ISW", "ignore", "-c", _START, str(Path(__file__).parents[2]), json.dumps(request)]
+        command = [sys.executable, "-BISW", "ignore", "-c", _START, str(Path(__file__).parents[2]), json.dumps(request)]
         pipe = asyncio.subprocess.PIPE
         try:
             process = await asyncio.create_subprocess_exec(
-                *command, stdin=pipe, stdout=pipe, stderr=pipe, env=_environment(), limit=LIMITS.result
+                *command,
+                stdin=pipe,
+                stdout=pipe,
+                stderr=pipe,
+                env=_environment(),
+                limit=LIMITS.result,
+                start_new_session=True,  # Ctrl-C must not make a recovery decide that nothing was compared.
             )
         except OSError as error:
             raise _Failed(f"the server could not start a process ({error.strerror})") from error

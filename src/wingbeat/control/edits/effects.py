@@ -86,7 +86,9 @@ class Effects:
         return not self._is_active(statements)
 
     def _is_plain_base(self, statement: Statement) -> bool:
-        return isinstance(statement.node, ast.ClassDef) and not (self._has_hooks(statement) or self.is_effect(statement))
+        return isinstance(statement.node, ast.ClassDef) and not (
+            self._has_hooks(statement) or self.is_effect(statement)
+        )
 
     def _calls_hooks(self, statement: Statement) -> bool:
         """Whether it has a library build a class, which may call the hooks of that class and of its fields' types."""

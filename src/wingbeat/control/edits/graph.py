@@ -27,8 +27,8 @@ _CONDITIONAL = ("builtins.__file__", "flyte.io.", "importlib.util.find_spec", "s
 """The names whose reach depends on how they are used."""
 _NEEDED_STRENGTH: dict[type, int] = {ast.ClassDef: 1, ast.FunctionDef: 2, ast.AsyncFunctionDef: 2}
 """Of a word in a string, to name such a definition. See `Uses.words`."""
-_ANCHORED, _LITERAL, _COMPUTED, _ABSOLUTE = 1, 2, 4, 8
-"""What a path is made of: a folder of the bundle, relative text, unknown values, absolute text."""
+_ANCHORED, _LITERAL, _COMPUTED = 1, 2, 4
+"""What a path is made of: a folder of the bundle, relative text, anything else."""
 ANY_LIBRARY = "*"
 
 
@@ -285,7 +285,7 @@ class Graph:
     def _stays_in_bundle(self, statement: Statement) -> bool:
         """Whether what it adds to `sys.path` is relative to a source file or to the working directory."""
         origin = self._anchored.of([statement])
-        return not origin & _ABSOLUTE and (bool(origin & _ANCHORED) or origin == _LITERAL)
+        return bool(origin & _ANCHORED) or origin == _LITERAL
 
     def _anchor(self, statement: Statement) -> tuple[int, list[Statement]]:
         mentions, texts = self.program.mentions[statement], self.program.scans[statement].code.texts
@@ -296,11 +296,8 @@ class Graph:
             elif name not in known.PATH_FUNCTIONS and name not in known.SEARCH_PATH:
                 origin |= _COMPUTED
         for text in texts:
-            if text.startswith(("/", "~")) and not text.startswith("/..") and not origin & _ANCHORED:
-                origin |= _ABSOLUTE
-            origin |= _COMPUTED if ".." in text else _LITERAL
-        values = (each for _, found in mentions for each, _ in found.values)
-        return origin, [each for each in values if not isinstance(each.node, DEFINITIONS)]
+            origin |= _COMPUTED if text.startswith(("/", "~")) or ".." in text else _LITERAL
+        return origin, [each for _, found in mentions for each, _ in found.values if each not in self.program.tasks]
 
     def _file_name(self, statement: Statement, constant: Chain) -> str:
         found = self._modules.find(statement.module, constant)

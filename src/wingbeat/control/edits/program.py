@@ -7,13 +7,16 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import TypeVar
 
 from wingbeat.control.edits import vocabulary as known
 from wingbeat.control.edits.declarations import Declarations, decorators_of
 from wingbeat.control.edits.modules import Found, Module, Modules, Statement
 from wingbeat.control.edits.scanner import Scanner
-from wingbeat.control.edits.syntax import DEFINITIONS, Chain, Import, Parser, Syntax, block_of, chain_of, imports_of
+from wingbeat.control.edits.syntax import Chain, Import, Parser, Syntax, block_of, chain_of, imports_of
 from wingbeat.control.edits.uses import Mention, Scan, Use, Uses, split_word
+
+T = TypeVar("T")
 
 LINK = "link to"
 """How the digest of a link begins."""
@@ -86,9 +89,9 @@ class Program:
         return [s for s in decorated if s in self.tasks or any(may_make_task(*each) for each in self.mentions[s])]
 
     @cached_property
-    def _all_found(self) -> set[Found]:
-        """What the code, the parts and the script blocks mention."""
-        found = {each for mentions in self.mentions.values() for _, each in mentions}
+    def _found_elsewhere(self) -> set[Found]:
+        """What the parts and the script blocks mention."""
+        found: set[Found] = set()
         for statement, scan in self.scans.items():
             for uses in scan.parts.values():
                 found.update(each for _, each in self.resolve(statement, uses))
@@ -99,13 +102,18 @@ class Program:
 
     def used_libraries(self) -> set[Chain]:
         """The mentioned names outside the bundle, with their prefixes."""
-        chains = map(split_word, {name for each in self._all_found for name in each.external})
+        found = self._found_elsewhere.union(each for mentions in self.mentions.values() for _, each in mentions)
+        chains = map(split_word, {name for each in found for name in each.external})
         return {chain[: end + 1] for chain in chains for end in range(len(chain))}
 
     def unmentioned(self) -> list[Statement]:
-        """The functions and classes that can be used only through a name from outside the code."""
-        used = self.tasks | self.entry_points | {s for each in self._all_found for s, _ in each.values}
-        return [each for each in self.statements if isinstance(each.node, DEFINITIONS) and each not in used]
+        """What no task, entry point or script mentions, even indirectly. Only a name from elsewhere leads to it."""
+        edges = {s: {each for _, found in self.mentions[s] for each, _ in found.values} for s in self.statements}
+        roots = self.tasks | self.entry_points | {s for each in self._found_elsewhere for s, _ in each.values}
+        roots.update(s for s in self.statements if s.is_import or not s.names or s.names[0].startswith("__"))
+        roots.update(s for s in self.statements if self._mentions_task(s) or s in self.declarations.environments)
+        used = _closure(roots, edges)
+        return [each for each in self.statements if each not in used]
 
     @cached_property
     def imported(self) -> dict[Module, set[Module]]:
@@ -177,8 +185,8 @@ class Program:
         return any(each in self.tasks for _, found in self.mentions[statement] for each, _ in found.values)
 
 
-def _closure(modules: Iterable[Module], edges: Mapping[Module, set[Module]]) -> set[Module]:
-    found = set(modules)
+def _closure(roots: Iterable[T], edges: Mapping[T, set[T]]) -> set[T]:
+    found = set(roots)
     pending = list(found)
     while pending:
         fresh = edges[pending.pop()] - found

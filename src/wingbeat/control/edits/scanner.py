@@ -202,16 +202,16 @@ class Scanner:
             self._all([function], scope, Use.OPENS if self._opens(node, meaning, word, scope) else Use.CALLED)
         if scope.in_annotation or word in _LOCATING:
             scope = scope._replace(in_annotation=False, locates=word in _LOCATING)
-        self._arguments(node, meaning, word, scope)
+        self._arguments(node, meaning, word, scope, use)
 
-    def _arguments(self, node: ast.Call, meaning: Meaning, word: str, scope: _Scope) -> None:
+    def _arguments(self, node: ast.Call, meaning: Meaning, word: str, scope: _Scope, use: Use) -> None:
         arguments, passed = node.args, _PASSED
         if meaning.external in ("flyte.map", "flyte.map.aio") and arguments:
             self._all([self._without_override(arguments[0], scope)], scope, Use.DECLARES)
             arguments = arguments[1:]
         elif word == "add_dependency" and meaning.of_environment:
             passed = Use.DECLARES
-        elif meaning.registers or (meaning.external and known.traits_of(meaning.external).stores):
+        elif meaning.registers or (meaning.external and _only_stores(meaning.external, use)):
             passed = _HELD
         self._all(arguments, scope, passed)
         for each in node.keywords:
@@ -254,7 +254,7 @@ class Scanner:
         if meaning.registers:
             self._mention(chain, scope, Use.REGISTERS)
             if isinstance(node, ast.Call):
-                self._arguments(node, meaning, chain[-1], scope)
+                self._arguments(node, meaning, chain[-1], scope, _HELD)
         return meaning.registers
 
     def _without_override(self, node: ast.expr, scope: _Scope) -> ast.expr:
@@ -298,7 +298,7 @@ class Scanner:
                 if isinstance(each, ast.Call):
                     if self._separate_parts(each, scope):
                         self.scan.omitted[each] = each.func
-                    self._arguments(each, meaning, chain[-1], scope)
+                    self._arguments(each, meaning, chain[-1], scope, _HELD)
             elif scope.in_class and len(chain) == 2 and chain[1] in ("getter", "setter", "deleter"):
                 self._mention(chain, scope, _HELD)
             elif node is not self._statement.node or not self._register(each, scope):
@@ -394,6 +394,13 @@ def _reach_of_attribute(word: str) -> Reach | None:
     if word in ("subprocess_exec", "subprocess_shell"):  # Of an event loop
         return Reach.SCRIPTS
     return Reach.FILES if word in known.FILE_METHODS else None
+
+
+def _only_stores(name: str, use: Use) -> bool:
+    """Whatever receives the result of the call may call the arguments through it."""
+    if name == "functools.partial":
+        return use is _HELD
+    return use is not _PASSED and known.traits_of(name).stores
 
 
 def names_own_path(statement: Statement) -> bool:

@@ -22,7 +22,7 @@ _NEVER_TRUE = ("__name__ == '__main__'", "'__main__' == __name__", "TYPE_CHECKIN
 
 
 def _fields_among(*names: str) -> dict[type, list[str]]:
-    kinds = (*ast.stmt.__subclasses__(), ast.ExceptHandler, ast.match_case, ast.withitem)
+    kinds: tuple[type[ast.AST], ...] = (*ast.stmt.__subclasses__(), ast.ExceptHandler, ast.match_case, ast.withitem)
     return {kind: [name for name in kind._fields if name in names] for kind in kinds}
 
 

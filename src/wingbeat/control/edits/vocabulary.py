@@ -168,7 +168,9 @@ FILE_METHODS = Names("""
     open open_sync parse_file read_bytes read_text rename rglob samefile stat symlink_to walk*
 """)
 """How the objects of `_PURE` and `_NO_FILES` lead to files."""
-_NO_LOADING = Names("aiofiles flyte httpx matplotlib numpy pandas polars pyarrow requests scipy sklearn torch yaml")
+_NO_LOADING = Names("""
+    aiofiles dotenv flyte httpx matplotlib numpy pandas polars pyarrow requests scipy sklearn torch tqdm yaml
+""")
 """They import the user's code only where `_REACHES` says so."""
 
 _REACHES = {
@@ -176,7 +178,7 @@ _REACHES = {
         inspect.getsource* inspect.findsource inspect.get*file inspect.getcomments linecache tokenize.open
     """),
     Reach.EVERYTHING: Names("""
-        __main__ bdb cProfile.run* code concurrent.interpreters doctest gc.get_* imp importlib logging.config pdb
+        __main__ bdb cProfile.run* code concurrent.interpreters doctest gc.get_* imp importlib pdb
         pkgutil profile.run* pydoc runpy timeit.Timer timeit.repeat timeit.timeit trace unittest zipimport
         builtins: __builtins__ __import__ __loader__ __spec__ eval exec globals
         inspect: currentframe getclosurevars getmodule getouterframes stack trace
@@ -195,6 +197,7 @@ _REACHES = {
         _pickle cloudpickle dill joblib.load jsonpickle marshal mlflow.*.load_model pandas.read_pickle
         pickle.load* pickle.Unpickler shelve torch.load
     """),
+    Reach.LIBRARY: Names("logging.config"),
 }
 _GATEWAYS = frozenset({"builtins", "gc", "inspect", "sys"})
 """Modules that can reach any code when they are passed around, as in `getattr(sys, name)`."""

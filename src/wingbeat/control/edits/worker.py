@@ -34,7 +34,7 @@ _CHUNK = 1 << 20
 class Limits(NamedTuple):
     cpu_seconds: int = 60
     seconds: float = 300
-    memory: int = 512 << 20
+    memory: int = 640 << 20
     unpacked: int = 2 << 30
     source: int = 16 << 20
     """Of a bundle's Python files, and also of the data files that are searched."""

@@ -83,6 +83,10 @@ class Draining(ControlError):
     """The server is about to stop and takes nothing new."""
 
 
+class Busy(ControlError):
+    """The answer is being worked out: repeat the request."""
+
+
 class Unsupported(ControlError):
     """Not offered (yet)."""
 
@@ -102,6 +106,8 @@ CODES: tuple[tuple[type[BaseException], Code], ...] = (
     (Gone, Code.ABORTED),
     # Not `unavailable`: for that the SDK shows words of its own instead of ours.
     (Draining, Code.FAILED_PRECONDITION),
+    # The SDK then repeats an enqueue without counting a failure.
+    (Busy, Code.RESOURCE_EXHAUSTED),
     (Unsupported, Code.UNIMPLEMENTED),
     (BadQuery, Code.INVALID_ARGUMENT),
     (RecordNotFound, Code.NOT_FOUND),

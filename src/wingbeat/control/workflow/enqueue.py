@@ -7,9 +7,11 @@ that an earlier attempt of the parent has cancelled begins anew.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+from collections.abc import Awaitable
 from functools import lru_cache
-from typing import Any
+from typing import Any, TypeVar
 
 from flyteidl2.core.execution_pb2 import ContainerError, ErrorDocument
 from flyteidl2.core.types_pb2 import SimpleType
@@ -21,7 +23,7 @@ from wingbeat.control.data.blobs import inputs_path, read_inputs
 from wingbeat.control.data.cachekeys import nested_inputs, normalize_key
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
-from wingbeat.control.rpc.errors import ControlError, Gone, InvalidRequest, NotNow
+from wingbeat.control.rpc.errors import Busy, ControlError, Gone, InvalidRequest, NotNow
 from wingbeat.control.rpc.lengths import check_lengths
 from wingbeat.control.rpc.names import check_action_name
 from wingbeat.control.workflow.endings import CANCELLED
@@ -57,9 +59,13 @@ from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnav
 from wingbeat.storage.error_file import read_error_file
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, Store
 
+T = TypeVar("T")
+
 CONDITION_TYPES = (SimpleType.BOOLEAN, SimpleType.INTEGER, SimpleType.FLOAT, SimpleType.STRING)
 CHECKED_LAUNCHES = 16
 """Relaunched parents whose `InputCheck` is kept."""
+DECISION_SECONDS = 3.0
+"""How long a request waits for a recovery's decision. The SDK's deadline is 5 seconds."""
 MAX_ERROR_BYTES = 4 * 1024 * 1024
 _KINDS = {1: "USER", 2: "SYSTEM"}
 
@@ -138,7 +144,7 @@ class Enqueuer:
         if not anew and is_recovering(parent) and await self._known(id):
             raise AlreadyExists(id)
         claimed: set[str] = set()
-        while (taken := await self._recovery.take(parent, record, spec, claimed)).event is not None:
+        while (taken := await _in_time(parent, self._recovery.take(parent, record, spec, claimed))).event is not None:
             if await self._taken_over(record, spec, taken.event):
                 return
             claimed.add(record.recovered_from)
@@ -278,7 +284,7 @@ class Enqueuer:
     async def reuse_trace(self, task: ActionId, request: ReuseRequest) -> TraceOffer | bool:
         """Raises InvalidRequest, and Gone when the task has ended or ends."""
         parent = await self._live_parent(task.run_id.action(request.action), task.action)
-        return await self._recovery.take_trace(parent, request)
+        return await _in_time(parent, self._recovery.take_trace(parent, request))
 
     async def _trace_error(self, record: ActionRecord) -> ErrorInfo:
         """The SDK writes it beside the outputs, and wants it back to raise it again."""
@@ -294,6 +300,15 @@ class Enqueuer:
             kind=_KINDS.get(error.origin, "USER"),
             recoverable=error.kind == ContainerError.RECOVERABLE,
         )
+
+
+async def _in_time(parent: TaskAction, decision: Awaitable[T]) -> T:
+    """The comparisons that a decision has started go on, so a repeated request finds their results."""
+    try:
+        async with asyncio.timeout(DECISION_SECONDS if is_recovering(parent) else None):
+            return await decision
+    except TimeoutError:
+        raise Busy("the server is still comparing this run with the one that it recovers; wait for the retry") from None
 
 
 def _check_condition(condition: Any) -> None:

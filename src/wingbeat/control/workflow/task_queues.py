@@ -60,14 +60,10 @@ class LostQueues:
             return True
         if uri not in self._names_queue:
             try:
-                bundle = await asyncio.to_thread(bundles.read_bundle, self._storage, uri, pickled=False)
+                found = await asyncio.to_thread(bundles.may_contain, self._storage, uri, _QUEUE_ARGUMENT)
             except (ObjectMissing, OutsideStorage, StorageUnavailable):
                 return True
-            except bundles.NotComparable:  # Such as a pickle.
-                sources = []
-            else:
-                sources = list(bundle.sources.values())
-            self._names_queue[uri] = not sources or any(map(_QUEUE_ARGUMENT.search, sources))
+            self._names_queue[uri] = found
             if len(self._names_queue) > _REMEMBERED:
                 self._names_queue.popitem(last=False)
         return self._names_queue[uri]

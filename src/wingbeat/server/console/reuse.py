@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 
 from msgspec.structs import replace
@@ -26,6 +27,8 @@ MAX_HITS = 1000
 """Of one task in a run, that are looked at."""
 MAX_VERSIONS = 20
 """Of earlier code, that one request compares."""
+WAIT_SECONDS = 10.0
+"""For those comparisons, which go on afterwards."""
 
 _IN_RUN = "org = ? AND project = ? AND domain = ? AND run = ?"
 _COUNTS = (
@@ -81,23 +84,30 @@ async def stale_hits(
     record, specs = await records.get(query.action_id), Specs(records)
     changes: dict[tuple[str, str], str] = {}
     found: Counter[tuple[str, str]] = Counter()
+    deadline, comparing = asyncio.get_running_loop().time() + WAIT_SECONDS, False
     for hit, source, changed_input in await records.database.read(lambda c: _hits(c, record)):
         if (key := (source.spec_digest, hit.spec_digest)) not in changes and len(changes) < MAX_VERSIONS:
-            verdict = await code.verdict(await specs.of(source), await specs.of(hit))
-            changes[key] = verdict.code if verdict.compared else ""
+            old, new = await specs.of(source), await specs.of(hit)
+            try:
+                async with asyncio.timeout_at(deadline):
+                    verdict = await code.verdict(old, new)
+                changes[key] = verdict.code if verdict.compared else ""
+            except TimeoutError:
+                changes[key], comparing = "", True
         if change := changes.get(key):
             shown = change if caller().may(Role.VIEWER, source.id.project) else "its code changed"
             found[hit.name, f"was cached before {shown}"] += 1
         if changed_input:
             found[hit.name, "was cached before an input file changed"] += 1
     if not found:
-        return StaleHits()
+        return StaleHits(comparing=comparing)
     mask = await masks.of(record.id.run_id) if masks else NO_MASK
     names = " ".join(f"--rerun {mask.text(name)}" for name in dict.fromkeys(name for name, _ in found))
     return StaleHits(
         tuple(_calls(mask, name, count, reason) for (name, reason), count in found.items()),
         f"To replace the cached outputs, add `--recover {query.run} {names}` to `wingbeat run`, or use "
         "flyte.with_runcontext(overwrite_cache=True).",
+        comparing,
     )
 
 

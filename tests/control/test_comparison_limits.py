@@ -1,0 +1,144 @@
+"""Code is compared in processes, within limits, and nothing else waits for that."""
+
+# ruff: noqa: F811
+import asyncio
+import signal
+from datetime import UTC, datetime
+
+import psutil
+import pytest
+from connectrpc.code import Code
+from connectrpc.errors import ConnectError
+from flyteidl2.workflow.run_definition_pb2 import TaskAction
+from tests.control.test_recovery import recovers, runs
+from tests.control.test_recovery_code import EDITED, ELSEWHERE, FILES, call, code, play, reasons  # noqa: F401
+
+from wingbeat.control.data import code_workers
+from wingbeat.control.data.blobs import bundle_uri
+from wingbeat.control.data.code import CodeComparison
+from wingbeat.control.data.code_workers import ComparisonWorkers
+from wingbeat.control.edits.verdicts import decode
+from wingbeat.control.edits.worker import Limits
+from wingbeat.control.workflow import enqueue
+from wingbeat.resources import CacheStatus, Reason
+from wingbeat.resources.event_data import CacheHit
+from wingbeat.resources.reuse import StaleHits
+from wingbeat.server.console import reuse
+from wingbeat.server.console.query import ActionQuery
+
+pytestmark = pytest.mark.usefixtures("starts_processes")
+ZEROS = {"zeros.py": b"ZEROS = [" + b"0," * 500_000 + b"]"}
+
+
+@pytest.fixture
+def frozen(monkeypatch):
+    """A queue of the workers, each of which is stopped before it gets its input."""
+    processes, exchange = asyncio.Queue(), ComparisonWorkers._exchange
+
+    async def freeze(self, process, *arguments):
+        process.send_signal(signal.SIGSTOP)
+        processes.put_nowait(psutil.Process(process.pid))
+        await exchange(self, process, *arguments)
+
+    monkeypatch.setattr(ComparisonWorkers, "_exchange", freeze)
+    return processes
+
+
+@pytest.fixture
+def start(plane, code):
+    """Starts to compare an edit in a project."""
+    workers = ComparisonWorkers(plane.storage)
+
+    async def compare(project, name="a"):
+        bundles = []
+        for side, files in enumerate((FILES, EDITED)):
+            uri = plane.storage.join("uploads", "org", project, f"{name}{side}")
+            await plane.storage.put(uri, await plane.storage.get(bundle_uri((await code(files)).task_template)))
+            bundles.append((uri, False))
+        return decode(await workers.compare(bundles)).of("flow", "main").code
+
+    return lambda *arguments: asyncio.create_task(compare(*arguments))
+
+
+@pytest.mark.parametrize(
+    ("limits", "more", "why"),
+    [
+        (Limits(memory=64 << 20), ZEROS, "comparing the code needed more than 64 MiB of memory"),
+        (Limits(cpu_seconds=0), ZEROS, "comparing the code took more than 0 seconds of CPU time"),
+        (Limits(seconds=0), {}, "comparing the code took more than 0 seconds"),
+        (Limits(result=64), {}, "the verdicts of all tasks take more than"),
+    ],
+    ids=["memory", "cpu", "time", "result"],
+)
+async def test_past_a_limit_the_run_says_that_nothing_was_compared(plane, code, monkeypatch, limits, more, why):
+    monkeypatch.setattr(code_workers, "LIMITS", limits)
+    await play(plane, "first", await code(FILES | more))
+    assert await play(plane, "second", await code(ELSEWHERE | more), "first") == set()
+    assert (await reasons(plane, "second")).startswith(f"nothing was compared, because {why}")
+
+
+async def test_identical_bundles_are_recognized_past_the_limit_on_memory(plane, code, monkeypatch):
+    monkeypatch.setattr(code_workers, "LIMITS", Limits(memory=64 << 20))
+    old, new = [(await code(FILES | ZEROS)).SerializeToString() for _ in range(2)]
+    assert (await CodeComparison(plane.storage).verdict(old, new)).code == ""
+
+
+async def test_a_project_does_not_wait_for_the_code_of_another(start, frozen):
+    slow = [start("busy", str(number)) for number in range(code_workers.PER_PROJECT + 1)]
+    stuck = [await frozen.get() for _ in range(code_workers.PER_PROJECT)]
+    other = start("other")
+    (await frozen.get()).resume()
+    assert await other == "`RATE` changed"
+    assert frozen.empty() and all(each.cancel() for each in slow)
+    await asyncio.wait(slow)
+    assert not any(each.is_running() for each in stuck)
+
+
+async def test_the_largest_worker_gives_way_when_all_together_need_too_much_memory(start, frozen, monkeypatch):
+    large = start("large")
+    first = await frozen.get()
+    small = start("small")
+    second = await frozen.get()
+    sizes, info = {first.pid: code_workers.LIMITS.memory}, first.memory_info()
+    monkeypatch.setattr(psutil.Process, "memory_info", lambda self: info._replace(rss=sizes.get(self.pid, 1)))
+    while first.is_running():
+        await asyncio.sleep(0.01)
+    second.resume()
+    assert await small == "`RATE` changed"
+    (await frozen.get()).resume()
+    assert await large == "`RATE` changed"
+
+
+async def test_a_worker_that_is_killed_has_compared_nothing(start, frozen):
+    comparing = start("any")
+    (await frozen.get()).kill()
+    assert (await comparing).startswith("nothing was compared")
+
+
+async def test_a_child_is_asked_to_retry_while_the_code_is_compared(plane, code, frozen, monkeypatch):
+    await play(plane, "first", await code())
+    await plane.create("second", task_spec=(new := await code(ELSEWHERE)), run_spec=recovers(plane, "first"))
+    monkeypatch.setattr(enqueue, "DECISION_SECONDS", 0.05)
+    with pytest.raises(ConnectError, match="still comparing") as raised:
+        await call(plane, "second", "child", new)
+    assert raised.value.code is Code.RESOURCE_EXHAUSTED
+    monkeypatch.setattr(enqueue, "DECISION_SECONDS", 300)
+    retry = asyncio.create_task(call(plane, "second", "child", new))
+    (await frozen.get()).resume()
+    await retry
+    assert frozen.empty() and not await runs(plane, "second", "child")
+
+
+async def test_stale_hits_are_reported_by_a_later_request(plane, code, frozen, monkeypatch):
+    await plane.create("old", task_spec=await code())
+    await plane.create("new")
+    await plane.enqueue("new", "child", task=TaskAction(spec=await code(EDITED)))
+    hit = Reason("hit", at := datetime.now(UTC), data=CacheHit("default/development/old/a0"))
+    await plane.succeeds("new", "child", cache_status=CacheStatus.HIT, reasons=(hit,), occurred_at=at)
+    query = ActionQuery(project="default", domain="development", run="new")
+    request = (plane.control.records, CodeComparison(plane.storage), query)
+    monkeypatch.setattr(reuse, "WAIT_SECONDS", 0)
+    assert await reuse.stale_hits(*request) == StaleHits(comparing=True)
+    monkeypatch.setattr(reuse, "WAIT_SECONDS", 300)
+    (await frozen.get()).resume()
+    assert [each.reason for each in (await reuse.stale_hits(*request)).hits] == ["was cached before `RATE` changed"]
