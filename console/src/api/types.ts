@@ -650,6 +650,7 @@ export interface Session {
 export interface StaleHits {
   hits: Calls[];
   advice: string;
+  comparing: boolean;
 }
 
 export interface Stored {
