@@ -4,6 +4,17 @@ import pytest
 from tests.replay.driver import SUSPEND, Run, SharedServer
 
 pytestmark = pytest.mark.timeout(600)
+slow = pytest.mark.slow
+
+UNFIT = """
+import os
+launch = os.environ.pop("_WINGBEAT_LAUNCH", "")  # With it, the import would install the hooks.
+import {module} as module
+old = module.{member}
+module.{member} = lambda *args: old(*args)
+module.{member}.aio = old
+os.environ["_WINGBEAT_LAUNCH"] = launch
+"""
 
 
 @pytest.fixture(scope="module")
@@ -40,6 +51,12 @@ def executed(run):
 
 def recovered(run):
     return sorted(each["name"] for each in run.details["actions"].values() if each["phase"] == "RECOVERED")
+
+
+def unfit(folder, module, member):
+    """Variables for a task in whose SDK this member is a wrapper of an unknown kind."""
+    (folder / "sitecustomize.py").write_text(UNFIT.format(module=module, member=member))
+    return {"PYTHONPATH": str(folder)}
 
 
 def why(run):
@@ -106,12 +123,32 @@ def test_a_trace_between_question_and_answer_voids_the_answer_only_if_it_runs(se
     assert (run.result, executed(run)) == ("yes to Ship?", expected)
 
 
-def test_a_task_without_hooks_reuses_no_trace(server):
-    run = Chain(server, "with_input", variables={"WINGBEAT_REPLAY": "off"}).recover()
-    assert (executed(run), recovered(run)) == (["see"], [])
+@slow
+def test_a_task_without_hooks_reuses_no_trace_and_no_answer_after_one(server, tmp_path):
+    variables = unfit(tmp_path, "flyte._internal.controllers.remote._action", "Action.mark_started")
+    run = Chain(server, "while_asking", inputs={"writes": False}, variables=variables).recover()
+    assert (executed(run), recovered(run)) == (["between", "approve"], [])
     assert "its task has no replay hooks" in why(run)
 
 
+@slow
+@pytest.mark.parametrize("starts_run", [False, True])
+def test_an_sdk_member_that_does_not_fit_turns_off_only_its_own_hook(server, tmp_path, starts_run):
+    variables = unfit(tmp_path, "flyte.remote._action", "Action.wait")
+    run = Chain(server, "retried", inputs={"starts_run": starts_run}, variables=variables).first
+    assert (run.details["root"]["attempts"], run.error, executed(run)) == (2, None, ["notify"])
+    assert any("the replay of waits for runs is off" in each for each in run.events()) == starts_run
+
+
+@slow
+def test_large_and_unpicklable_results_are_reused_as_is_a_trace_of_an_equal_file(server):
+    chain = Chain(server, "uneven")
+    for _ in range(2):
+        run = chain.recover()
+        assert (run.result, recovered(run)) == (chain.first.result, ["connect", "large", "size"])
+
+
+@slow
 @pytest.mark.parametrize("variables", [SUSPEND, {"WINGBEAT_REPLAY": "strict"}], ids=["suspension", "stop"])
 def test_a_relaunch_of_the_recovering_task_keeps_its_decisions(server, variables):
     chain = Chain(server, "values", variables=variables)

@@ -63,6 +63,15 @@ def add():
     TOTAL += 1
 
 
+@functools.cache
+def settings():
+    return {}
+
+
+def configure():
+    settings()["model"] = object()
+
+
 def closure():
     seen = set()
     return lambda: seen.add(object())
@@ -76,6 +85,7 @@ def closure():
         (lambda: MODEL.set("large"), "MODEL"),
         (lambda: [AGENT.count()], "calls"),
         (lambda: os.environ.update(TENANT="b"), "environ"),
+        (configure, "settings()"),
         (closure(), "seen"),
         (lambda: (LOG.debug("x"), SLOTS.acquire(), TABLE["n"].sum(), AGENT.client, MISSING, len(ROWS)), ""),
     ],

@@ -19,6 +19,8 @@ class Fact(enum.StrEnum):
     """From an action to the runs that it started, as PROJECT/DOMAIN/RUN. The name is empty if the action is unknown."""
     PLANNED = "planned"
     """From the name of a task to how many of its calls the plan expected to be reused and to run, as REUSED,RUN."""
+    ASKS_AGAIN = "asks-again"
+    """The actions whose replay hooks repeat a question if a trace runs before its answer. The value is empty."""
 
 
 def add_fact(c: Connection, run: RunId, kind: Fact, name: str, value: str) -> None:

@@ -3,11 +3,15 @@
 import asyncio
 import contextlib
 import contextvars
+import dataclasses
 import tempfile
+import threading
+import uuid
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import flyte
+from flyte.io import File
 from ledger import ask, note, work
 
 env = flyte.TaskEnvironment("recovered", resources=flyte.Resources(cpu="100m", memory="500Mi"))
@@ -150,3 +154,41 @@ async def while_asking(folder: str, writes: bool) -> str:
     await (save if writes else notify)(f"{folder}/between")
     note(f"{folder}/approve", "asking", "Ship?")
     return await condition.wait.aio()
+
+
+@dataclasses.dataclass
+class Session:
+    id: str
+
+    def __post_init__(self):
+        self.lock = threading.Lock()
+
+
+@flyte.trace
+async def connect() -> Session:
+    return Session(uuid.uuid4().hex)
+
+
+@flyte.trace
+def large():
+    return uuid.uuid4().hex * 10_000
+
+
+@flyte.trace
+async def size(file: File) -> int:
+    return Path(await file.download()).stat().st_size
+
+
+@env.task
+async def uneven(folder: str) -> str:
+    """Results that the journal lacks or keeps in a file, and an input that is stored at a new path."""
+    return str([(await connect()).id, large()[-32:], await size(await File.from_local(f"{folder}/outside"))])
+
+
+@env.task(retries=1)
+async def retried(folder: str, starts_run: bool) -> None:
+    await notify(f"{folder}/notify")
+    if starts_run:
+        await flyte.run.aio(extract, folder)
+    if flyte.ctx().attempt_number == 0:
+        raise ConnectionError("on purpose")

@@ -13,6 +13,7 @@ from flyteidl2.task.run_pb2 import RunSpec
 from wingbeat.control.workflow.earlier_calls import parent_of, run_again_before, yet_to_repeat
 from wingbeat.control.workflow.staleness import Staleness, origin_of
 from wingbeat.database import Connection, RecordNotFound, Records
+from wingbeat.database.run_facts import Fact, facts_of
 from wingbeat.database.times import to_micros
 from wingbeat.resources import ActionId, ActionRecord, ActionType
 
@@ -77,10 +78,17 @@ class Answers:
     async def _runs_again(self, root: ActionRecord, id: ActionId, caller: ActionRecord) -> bool:
         key = f"{caller.id} {caller.created_at} {id}"
         if key not in self._predictions:
-            self._predictions[key] = await self._would_run(root, await self._records.get(id), caller)
+            call = await self._records.get(id)
+            lacks_hooks = call.action_type == ActionType.TRACE and not await self._asks_again(caller)
+            self._predictions[key] = lacks_hooks or await self._would_run(root, call, caller)
             if len(self._predictions) > _REMEMBERED:
                 self._predictions.popitem(last=False)
         return self._predictions[key]
+
+    async def _asks_again(self, task: ActionRecord) -> bool:
+        return task.id.action in await self._records.database.read(
+            lambda c: facts_of(c, task.id.run_id, Fact.ASKS_AGAIN)
+        )
 
 
 def _started_run(c: Connection, root: ActionRecord) -> str:

@@ -40,15 +40,16 @@ def run_again_before(c: Connection, new: ActionRecord, old: ActionRecord, limit:
         earlier = f"({earlier} OR NOT {_IS_CONDITION})"
     elif new.action_type == ActionType.TRACE:
         earlier, times = "ended_at IS NOT NULL", []
+    prefix, old_parent = f"{old.id.run}/", astuple(parent_of(old))
     # The test of the prefix spares the subquery for nearly all reused calls.
     sql = (
-        f"SELECT name, display_name {_CHILDREN} AND substr(recovered_from, 1, ?) <> ? AND name <> ? AND {earlier} "
+        f"SELECT name, display_name {_CHILDREN} AND substr(recovered_from, 1, {len(prefix)}) <> ? "
+        f"AND name <> ? AND {earlier} "
         f"AND (recovered_from = '' OR recovered_from NOT IN (SELECT {_RESULT} {_CHILDREN})) "
         f"AND NOT ({_IS_FAILED_TRACE} AND (name, error) IN (SELECT name, error {_CHILDREN} AND {_IS_FAILED_TRACE})) "
         "ORDER BY created_at LIMIT ?"
     )
-    prefix, old_parent = f"{old.id.run}/", astuple(parent_of(old))
-    values = (*astuple(parent_of(new)), len(prefix), prefix, new.id.action, *times, *old_parent, *old_parent, limit)
+    values = (*astuple(parent_of(new)), prefix, new.id.action, *times, *old_parent, *old_parent, limit)
     return [EarlierCall(*row) for row in c.query(sql, values)]
 
 

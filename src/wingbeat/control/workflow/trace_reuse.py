@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 from msgspec.structs import astuple, replace
 
+from wingbeat.control.data.code import code_of
 from wingbeat.control.data.input_digests import InputDigests, exact
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import wire
@@ -25,10 +26,11 @@ from wingbeat.control.workflow.reruns import Reruns
 from wingbeat.control.workflow.reuse_rules import ASKED
 from wingbeat.control.workflow.staleness import Staleness, origin_of
 from wingbeat.database import Connection, Records, get_record, insert_record
+from wingbeat.database.run_facts import Fact, add_fact
 from wingbeat.execution.credentials import redact
 from wingbeat.execution.paths import BadOutputBase, output_prefix
 from wingbeat.resources import ActionId, ActionPhase, ActionRecord, ActionType, RunId
-from wingbeat.sdk.replay.contract import MAX_REPEATED, REUSE_KEY
+from wingbeat.sdk.replay.contract import MAX_REPEATED, MODE_VARIABLE, REUSE_KEY
 from wingbeat.sdk.walker import printable
 from wingbeat.storage import Storage
 
@@ -51,6 +53,8 @@ class ReuseRequest(msgspec.Struct, frozen=True):
     has_value: bool = True
     inspected: bool = True
     """Whether the earlier run looked for changes of arguments and variables."""
+    is_question: bool = False
+    """It only announces the task's first condition, which shows that the task has the hooks."""
     is_answer: bool = False
     """It only asks whether the answer to this condition was reused."""
 
@@ -111,6 +115,9 @@ class TraceReuse:
         """Why `trace` of an earlier run will run again even after the same history; empty if it need not.
 
         `root` need not be stored. `task_spec` is the new one of the trace's task."""
+        variables = code_of(task_spec).variables | plan_of(root.run_spec).variables
+        if variables.get(MODE_VARIABLE, "").strip().lower() == "off":
+            return f"its task has {MODE_VARIABLE}=off"
         reason = await self._unusable(root, trace)
         if reason or trace.name in plan_of(root.run_spec).reuse:
             return reason
@@ -121,6 +128,11 @@ class TraceReuse:
     ) -> TraceDecision:
         """`places` are the counterparts of `task`, newest first. Raises InvalidRequest."""
         check_action_name(request.action)
+        if request.is_question:
+            await self._records.database.write(
+                lambda c: add_fact(c, task.id.run_id, Fact.ASKS_AGAIN, task.id.action, "")
+            )
+            return TraceDecision()
         if request.declined:
             return TraceDecision(reason=request.declined)
         id = task.id.run_id.action(request.action)
@@ -189,7 +201,7 @@ class TraceReuse:
         if origin is None or (old_task := await self._get(parent_of(origin))) is None:
             return TraceDecision(reason=f"run {origin_of(old).run} is no longer recorded")
         doubt = await self._edit(root, old, await self._specs.of(task))
-        doubt = doubt or await self._staleness.of_caller(root, old_task, task, origin.updated_at)
+        doubt = doubt or await self._staleness.of_caller(root, old_task, task, origin.updated_at or origin.created_at)
         if not doubt and match.rewritten:
             doubt = f"its input {printable(match.rewritten)} has changed"
         if not doubt and await self._has_other_body(trace, old):

@@ -13,9 +13,9 @@ from wingbeat.execution.debugging import debug_variable
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.attempt.suspension import OPT_IN, may_suspend, suspend_after
 from wingbeat.resources.taskaction import ANNOTATION_RECOVER_FROM
-from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE
+from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE, MODE_VARIABLE
 
-MODE = "WINGBEAT_REPLAY"
+MODE = MODE_VARIABLE
 WARN, STRICT, OFF = MODES = "warn", "strict", "off"
 
 

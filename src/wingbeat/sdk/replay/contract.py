@@ -1,8 +1,9 @@
-"""What the server and a task's replay hooks share: a variable, a file, messages, and what makes a question."""
+"""What the server and a task's replay hooks share: variables, a file, messages, and what makes a question."""
 
 from importlib import import_module
 from typing import Any
 
+MODE_VARIABLE = "WINGBEAT_REPLAY"
 LAUNCH_VARIABLE = "_WINGBEAT_LAUNCH"
 """Turns the hooks on. A JSON object with the fields of `Options` in past.py."""
 STATUS_FILE = "suspension.json"

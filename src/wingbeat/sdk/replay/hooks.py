@@ -296,7 +296,7 @@ async def create_condition(original: Any, controller: Any, action: Any) -> Any:
         call.set_busy(True)
         action.action_id.name = call.name.removeprefix(QUESTION_PREFIX)
         if launch.options.recovering:
-            launch.reuse.questions.add(action.name)
+            await launch.reuse.begin_question(call)
         await launch.journal.commit()
         if not call.earlier and (earlier := launch.history.replaced_by(call.record, name)):
             await _withdraw(launch, action, earlier.name.removeprefix(QUESTION_PREFIX))

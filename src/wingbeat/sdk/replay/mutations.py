@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import dis
 import functools
 import inspect
 import itertools
@@ -24,6 +25,7 @@ _SCALARS = (types.NoneType, bool, int, float, str, bytes)
 _ARRAYS = ("numpy", "pandas")
 _DATA = (*_ARRAYS, "collections", "datetime", "decimal", "pathlib", "types")
 """The packages whose objects are compared by their content even in a variable."""
+_ASSIGNMENTS = {dis.opmap["STORE_ATTR"], dis.opmap["STORE_SUBSCR"]}
 _Read = Callable[[], Any]
 
 
@@ -94,9 +96,23 @@ def _variables(trace: Any, classes: list[type]) -> Iterator[tuple[str, _Read]]:
             elif inspect.isroutine(value):
                 if inspect.isfunction(inner := inspect.unwrap(value)) and _is_own(inner.__module__):
                     functions.append(inner)
+                    if _is_shared_object(value, function):
+                        yield f"{name}()", functools.partial(_cached_result, value)
             else:
                 owners.update(dict.fromkeys(_own_bases(type(value))))
                 yield name, read
+
+
+def _is_shared_object(getter: Any, user: Any) -> bool:
+    """For a cached function without parameters, as in `get_settings().model = name`. To fill its cache is no change,
+    unless `user` may also assign to the result."""
+    if not hasattr(getter, "cache_info") or inspect.signature(getter).parameters:
+        return False
+    return bool(getter.cache_info().currsize) or not _ASSIGNMENTS.isdisjoint(user.__code__.co_code[::2])
+
+
+def _cached_result(getter: Any) -> Any:
+    return getter() if getter.cache_info().currsize else None
 
 
 def _own_bases(kind: type) -> list[type]:

@@ -14,7 +14,7 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 from .contract import MAX_REPEATED, REUSE_KEY
-from .history import Entry, History, Record
+from .history import QUESTION_PREFIX, Entry, History, Record
 from .journal import Journal, files_in, in_background
 from .launch import Call, Launch
 from .matching import has_code
@@ -53,8 +53,9 @@ class Reuse:
         self._launch = launch
         self._journals: dict[str, concurrent.futures.Future[dict[str, Earlier]]] = {}
         self._slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
-        self.questions: set[str] = set()
+        self._questions: set[str] = set()
         """The conditions that the task has created, and not waited for."""
+        self._announced = False
 
     async def offer(self, call: Call) -> Offer | None:
         if not (reply := await self._request(call)):
@@ -78,19 +79,26 @@ class Reuse:
         fields = {"accepted": offer.source, "doubt": offer.doubt, "has_value": has_value, "inspected": inspected}
         return bool(await self._request(call, **fields))
 
+    async def begin_question(self, call: Call) -> None:
+        """Before the server learns of the condition."""
+        self._questions.add(call.name.removeprefix(QUESTION_PREFIX))
+        if not self._announced:
+            await self._request(call, is_question=True)
+            self._announced = True
+
     def outdate_questions(self) -> None:
         """A trace runs. The server may have reused an answer because it expected otherwise."""
         launch = self._launch
         with launch.sequencer.lock:
-            while self.questions:
-                name = _OUTDATED_PREFIX + self.questions.pop()
+            while self._questions:
+                name = _OUTDATED_PREFIX + self._questions.pop()
                 launch.history.notes[name] = {}
                 launch.journal.append("note", name=name)
 
     def begin_wait(self, question: str) -> bool:
         """The task begins to wait for the answer. Returns whether a trace has run since the question."""
         with self._launch.sequencer.lock:
-            self.questions.discard(question)
+            self._questions.discard(question)
             return _OUTDATED_PREFIX + question in self._launch.history.notes
 
     async def is_recovered(self, call: Call) -> bool:
@@ -120,7 +128,7 @@ class Reuse:
     async def _request(self, call: Call, **fields: Any) -> Any:
         launch = self._launch
         trace = {
-            "action": call.name,
+            "action": call.name.removeprefix(QUESTION_PREFIX),
             "name": call.record.label.removeprefix("trace "),
             "group": call.record.target.partition("/")[2],
         }

@@ -110,7 +110,7 @@ class Traces:
             return None
         call.reused = True
         launch.journal.append("note", name=call.name, **(note | {"at": time.time(), "reused": True}))
-        launch.journal.commit_soon()
+        await launch.journal.commit()
         if outcome is None:
             launch.history.notes[call.name] = {"keys": note.get("keys", ()), "reused": True}
         return outcome
