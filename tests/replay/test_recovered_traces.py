@@ -162,3 +162,10 @@ def test_a_relaunch_of_the_recovering_task_keeps_its_decisions(server, variables
     run.finish()
     assert (run.result, sorted(executed(run)), run.reports()) == (chain.first.result, ["approve", "see"], [])
     assert (len(run.noted("asking", "approve")), recovered(run)) == (2, ["notify", "stream", "unannotated"])
+
+
+@slow
+def test_a_child_in_a_worker_reuses_its_trace_unless_it_follows_a_rerun(server):
+    chain = Chain(server, "nested")
+    assert executed(chain.recover()) == []
+    assert executed(chain.recover(rerun="extract")) == ["see"]

@@ -14,7 +14,8 @@ import flyte
 from flyte.io import File
 from ledger import ask, note, work
 
-env = flyte.TaskEnvironment("recovered", resources=flyte.Resources(cpu="100m", memory="500Mi"))
+warm = flyte.TaskEnvironment("recovered_warm", reusable=flyte.ReusePolicy(replicas=1, concurrency=2))
+env = flyte.TaskEnvironment("recovered", resources=flyte.Resources(cpu="100m", memory="500Mi"), depends_on=[warm])
 MODEL = contextvars.ContextVar("model", default="")
 SETTINGS = {}
 SLOTS = asyncio.Semaphore(100)
@@ -192,3 +193,15 @@ async def retried(folder: str, starts_run: bool) -> None:
         await flyte.run.aio(extract, folder)
     if flyte.ctx().attempt_number == 0:
         raise ConnectionError("on purpose")
+
+
+@warm.task
+async def breaks(folder: str) -> None:
+    await see(f"{folder}/see")
+    raise ConnectionError("on purpose")
+
+
+@env.task
+async def nested(folder: str) -> None:
+    await extract(folder)
+    await breaks(folder)

@@ -16,6 +16,7 @@ from wingbeat.images.resolve import BUILDER
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS, task_defaults
 from wingbeat.resources import (
+    ROOT_ACTION,
     ActionId,
     ActionRecord,
     ActionType,
@@ -154,6 +155,13 @@ def named_queue(request: Any) -> str:
     return request.task.queue or own_queue(request.task.spec.task_template)
 
 
+def shard_key(id: ActionId, run_output_base: str) -> str:
+    """What all actions of the run hash in place of their own names; empty in a bucket.
+
+    Shards spread the load on a bucket. In a folder, each further one only repeats the run's parent folders."""
+    return id.run_id.action(ROOT_ACTION).object_name if run_output_base.startswith("/") else ""
+
+
 def root_action(
     id: ActionId,
     *,
@@ -167,9 +175,8 @@ def root_action(
 ) -> TaskAction:
     labels = dict(run_spec.labels.values) | identity_labels(id, ACTION_TYPE_TASK, root=True)
     annotations = _with_queue(annotations, template)
-    if run_output_base.startswith("/"):
-        # Shards spread the load on a bucket. In a folder, each further one only repeats the run's parent folders.
-        annotations = {**annotations, ANNOTATION_SHARD_KEY: id.object_name}
+    if key := shard_key(id, run_output_base):
+        annotations = {**annotations, ANNOTATION_SHARD_KEY: key}
     return TaskAction(
         metadata=ObjectMeta(name=id.object_name, labels=labels, annotations=annotations, finalizers=[FINALIZER]),
         spec=TaskActionSpec(

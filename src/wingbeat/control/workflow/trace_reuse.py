@@ -25,6 +25,7 @@ from wingbeat.control.workflow.recovery_plan import names_of, plan_of
 from wingbeat.control.workflow.reruns import Reruns
 from wingbeat.control.workflow.reuse_rules import ASKED
 from wingbeat.control.workflow.staleness import Staleness, origin_of
+from wingbeat.control.workflow.taskactions import shard_key
 from wingbeat.database import Connection, Records, get_record, insert_record
 from wingbeat.database.run_facts import Fact, add_fact
 from wingbeat.execution.credentials import redact
@@ -263,7 +264,7 @@ class TraceReuse:
             first_attempt = output_prefix(
                 trace.run_output_base,
                 namespace=self._namespace,
-                object_name=task.object_name,
+                object_name=shard_key(task, trace.run_output_base) or task.object_name,
                 action=task.action,
                 attempt=1,
                 root=self._storage.base_uri,
