@@ -10,6 +10,7 @@ from tests.cli.test_run import Project
 from wingbeat.cli.outside_files import outside_files
 
 SOURCE = (Path(__file__).with_name("programs") / "planned.py").read_text()
+PACKAGED = (Path(__file__).with_name("programs") / "packaged.py").read_text()
 
 
 @pytest.fixture(scope="module")
@@ -93,6 +94,28 @@ def test_a_task_that_started_a_run_of_a_deployed_task_follows_its_deployments(pr
     deploy(4)
     done = run("--recover started", "starting")
     assert done["outputs"] == {"o0": 4} and "library.rate" in done["plan"]["run"][0]["reason"]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_an_added_package_affects_only_the_tasks_that_mention_it(project, run, base_environment):
+    def version(*packages, more=""):
+        image = f"flyte.Image.from_debian_base().with_pip_packages{packages!r}{more}"
+        return PACKAGED.replace("flyte.Image.from_debian_base()", image)
+
+    base_environment.link_into(project.data / "images")
+    assert "No module named 'dotenv'" in run("--name missing", "main", version("tabulate==0.9.0"))["error"]
+    done = run("--recover missing", "main", version("tabulate==0.9.0", "python-dotenv"))
+    assert (done["outputs"], done["recovery"]["differences"]) == ({"o0": "1 True dotenv"}, []), done["text"]
+    assert names(done["plan"]["reusable"]) == names(done["recovery"]["reused"]) == ["load"], done["text"]
+    assert "only adds python-dotenv" in done["plan"]["notes"][0]
+    for source in (
+        version("tabulate==0.8.10", "python-dotenv"),
+        version("tabulate==0.9.0", "python-dotenv", more='.with_env_vars({"MODE": "fast"})'),
+    ):
+        plan = run("--recover missing --dry-run", "main", source)
+        assert (plan["reusable"], plan["run"][0]["override"]) == ([], "--reuse-unchanged"), plan["text"]
+    assert names(run("--recover missing --reuse-unchanged", "main", source)["recovery"]["reused"]) == ["load", "probe"]
 
 
 def test_the_files_outside_a_bundle_are_those_that_its_code_names_directly_or_not(tmp_path):

@@ -21,6 +21,10 @@ class Flow:
 
     async def begin(self, run, source=None, **labels):
         self.run = run
+        if source:
+            request = self.plane.create_request(run, run_spec=labelled(source, **labels))
+            plan = await self.plane.control.submission.plan_recovery(request, {})
+            self.planned = [each.name for each in plan.run]
         await self.plane.create(run, run_spec=labelled(source, **labels))
 
     async def start(self, name, parent="a0", *, secret="", context="", **fields):
@@ -85,6 +89,7 @@ async def test_later_calls_and_their_children_run_again_but_earlier_and_parallel
     await flow.begin("second", "first", rerun="extract")
     assert await play() == ["stage", "total"]
     assert (await flow.reasons())["total"] == FOLLOWS
+    assert flow.planned == ["extract", "stage", "total"]
 
 
 @pytest.mark.parametrize(("rerun", "ran"), [("export", []), ("extract", ["total"])])
@@ -93,7 +98,7 @@ async def test_a_task_that_returns_a_file_affects_later_calls_only_through_its_c
     await flow.calls("total")
     await flow.begin("second", "first", rerun=rerun)
     await flow.nested("export", "extract")
-    assert await flow.calls("total") == ran
+    assert await flow.calls("total") == ran == [name for name in flow.planned if name == "total"]
 
 
 @pytest.mark.parametrize("call", ["extract-2", "inserted"])
@@ -130,14 +135,18 @@ async def test_a_rerun_in_an_earlier_recovery_still_counts(flow, reached):
     await flow.begin("second", "first", rerun="extract", reuse="total")
     assert await flow.calls("before", "extract", *reached) == ["extract"]
     await flow.begin("third", "second")
-    assert await flow.calls("before", "extract", "total") == ["total"]
+    assert await flow.calls("before", "extract", "total") == ["total"] == flow.planned
 
 
-@pytest.mark.parametrize(("labels", "ran"), [({}, []), ({"rerun": "write"}, ["total"])])
+@pytest.mark.parametrize(
+    ("labels", "ran"), [({}, []), ({"rerun": "write"}, ["total"]), ({"rerun": "export"}, ["total"])]
+)
 async def test_a_trace_that_runs_again_affects_later_tasks_unless_nothing_has_changed_for_it(flow, plane, labels, ran):
+    await flow.calls("export")
     await plane.enqueue("first", "write", trace=TraceAction(name="write"))
     await flow.calls("total")
     await flow.begin("second", "first", **labels)
+    await flow.calls("export")
     await plane.enqueue("second", "write", trace=TraceAction(name="write"))
     assert await flow.calls("total") == ran
 
@@ -157,5 +166,5 @@ async def test_a_task_and_its_parents_run_again_if_its_secret_resolves_to_anothe
     await flow.nested("stage", "query", secret="database")
     await plane.control.vault.delete(override)
     await flow.begin("second", "first")
-    assert await flow.calls("before") + await flow.nested("stage", "query", secret="database") == ran
+    assert await flow.calls("before") + await flow.nested("stage", "query", secret="database") == ran == flow.planned
     assert await flow.reasons() == dict.fromkeys(ran, "the secret 'database' changed")

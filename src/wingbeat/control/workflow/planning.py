@@ -92,6 +92,8 @@ class _Parent:
     """All calls that run, writers or not."""
     above: _Parent | None = None
     depth: int = 0
+    changed: _Order = field(default_factory=_Order)
+    """The calls that run and are no retries."""
 
 
 class Planner:
@@ -120,8 +122,8 @@ class Planner:
         await self._visit(_Parent(_Call(roots, roots[0]), spec, _Order(), _Order()))
         for name, followers in self._reused_after.items():
             self._warnings.append(
-                f"`{name}` runs before {_listed(list(followers))}. Any task that reads other data than its inputs "
-                f"from `{name}` needs --rerun"
+                f"`{name}` runs first, so the reuse of {_listed(list(followers))} depends on equal inputs. If a task "
+                f"reads other data that `{name}` writes, add --rerun TASK"
             )
         edited = await self._edited(outside_files)
         running = Counter[str]()
@@ -155,13 +157,15 @@ class Planner:
             writers, reruns = _Order(await self._writer(parent, call)), _Order(parent.reruns.before(call))
             await self._visit(_Parent(call, spec, writers, reruns, parent, parent.depth + 1))
             writer = writers.first
-        elif old.action_type == ActionType.TRACE and success:
+        elif old.action_type == ActionType.TRACE and success and not parent.changed.before(call):
             task = parent.call.origin if parent.above else self._root
             rerun = await recovery.rerun_of_trace(self._root, success, task, parent.spec)
         if old.action_type != ActionType.CONDITION and await recovery.reruns.is_writer(success or old, rerun):
             writer = old.name
         if writer:
             parent.writers.add(call, writer)
+        if rerun != Rerun.RETRY:
+            parent.changed.add(call, old.name)
         parent.reruns.add(call, old.name)
 
     def _will_reuse(self, parent: _Parent, call: _Call, decision: Decision) -> None:

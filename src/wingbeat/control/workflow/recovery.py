@@ -293,6 +293,8 @@ class Recovery:
         for place in _places(task.id, task.metadata.annotations.get(ANNOTATION_RECOVER_FROM)):
             match = await self.counterparts.find(trace, place, f"{root.id} {root.created_at} {trace.parent}", ())
             if match.earlier is not None and match.earlier.phase in wire.SUCCESS_PHASES:
+                if await self.reruns.follows_change(trace, caller):
+                    return Rerun.REPEAT
                 return await self.rerun_of_trace(root, match.earlier, caller, await self._specs.of(caller))
             if match.had_succeeded and rerun == Rerun.NEW:
                 return Rerun.REPEAT

@@ -66,6 +66,8 @@ class _Children:
     """The writers among one parent's children, as of a revision of the database."""
 
     writers: Ends = field(default_factory=Ends)
+    changed: Ends = field(default_factory=Ends)
+    """All that ran and were no retries, writers or not."""
     revision: int = 0
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -96,7 +98,11 @@ class Reruns:
         if not map_of(call):
             return False
         parent = await self._records.get(call.id.run_id.action(call.parent))
-        return (await self._writers(parent)).in_map_of(call)
+        return (await self._children(parent)).writers.in_map_of(call)
+
+    async def follows_change(self, call: ActionRecord, parent: ActionRecord) -> bool:
+        """Whether any call of `parent` has run and ended, other than a retry."""
+        return bool((await self._children(parent)).changed.before(call, None))
 
     async def is_writer(self, task: ActionRecord, rerun: Rerun) -> bool:
         """Whether a task that runs, and ends as this one did, is a writer by itself."""
@@ -108,12 +114,12 @@ class Reruns:
             while parent_id.action and parent_id not in visited:  # A task chooses its children's parent.
                 visited.add(parent_id)
                 parent = await self._records.get(parent_id)
-                if name := (await self._writers(parent)).before(call, at):
+                if name := (await self._children(parent)).writers.before(call, at):
                     return name
                 call, parent_id, at = parent, parent_id.run_id.action(parent.parent), parent.created_at
         return ""
 
-    async def _writers(self, parent: ActionRecord) -> Ends:
+    async def _children(self, parent: ActionRecord) -> _Children:
         key = (parent.id, parent.created_at)
         known = self._parents.setdefault(key, _Children())
         self._parents.move_to_end(key)
@@ -124,8 +130,10 @@ class Reruns:
             for child in map(rows.to_record, await self._records.database.read(lambda c: c.query(_CHANGED, values))):
                 if child.phase.terminal and known.writers.is_first(child) and (name := await self._writer_in(child)):
                     known.writers.add(child, name)
+                if child.phase.terminal and child.rerun != Rerun.RETRY:
+                    known.changed.add(child, child.name)
                 known.revision = child.revision
-        return known.writers
+        return known
 
     async def _writer_in(self, top: ActionRecord) -> str:
         pending, visited = [top], set()
