@@ -48,6 +48,7 @@ class Flow:
             file = {"name": "o0", "value": {"scalar": {"blob": {"uri": f"{prefix}/rows"}}}}
             outputs = Outputs(literals=[file]).SerializeToString()
         await self.plane.storage.put(f"{prefix}/outputs.pb", outputs)
+        await self.plane.control.inventories.record(f"{prefix}/outputs.pb")
         await self.plane.succeeds(self.run, name, output_uri=prefix, occurred_at=now())
 
     async def calls(self, *names, parent="a0", **fields):

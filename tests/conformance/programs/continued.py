@@ -29,7 +29,8 @@ async def draw() -> float:
 
 @env.task
 async def stage() -> tuple[int, list[float]]:
-    return sum(await asyncio.gather(leaf(1), leaf(2))), [await draw(), await draw()]
+    draws = [await draw(), await draw()]
+    return sum(await asyncio.gather(leaf(1), leaf(2))), draws
 
 
 @flyte.trace
@@ -54,5 +55,6 @@ async def month(salt: str) -> int:
 
 @env.task
 async def main() -> tuple[int, list[float]]:
+    base = await ask()
     total, draws = await stage()
-    return total + await ask(), draws
+    return total + base, draws

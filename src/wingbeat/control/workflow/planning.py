@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import datetime as dt
 import shlex
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
-
-from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.data.code import code_of
 from wingbeat.control.data.specs import Specs
@@ -23,7 +20,6 @@ from wingbeat.control.workflow.reuse_rules import Decision, Repetition
 from wingbeat.control.workflow.staleness import origin_of
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.pacing import paced
-from wingbeat.plugins.attempt.replay import OFF, replay_mode
 from wingbeat.resources import ROOT_ACTION, ActionRecord, ActionType, RunId
 from wingbeat.resources.records import Rerun
 from wingbeat.resources.reuse import REUSE_UNCHANGED, Calls, PlannedCalls, RecoveryPlan
@@ -195,10 +191,6 @@ class Planner:
 
     async def _judge_trace(self, root: ActionRecord, parent: _Parent, call: _Call) -> Decision:
         old, plan = call.old, plan_of(root.run_spec)
-        template = TaskSpec.FromString(parent.spec).task_template.SerializeToString()
-        with contextlib.suppress(ValueError):  # The run is refused then.
-            if replay_mode(template, plan.variables) == OFF:
-                return Decision("its task has no replay hooks")
         if reason := await self._recovery.traces.predict(root, old, parent.spec):
             return Decision(
                 reason, overridable=reason == await self._recovery.staleness.of_trace(root, old, parent.spec)

@@ -306,7 +306,10 @@ class Recovery:
         """A trace often runs again only to restore its task's state. It then does what it did before, like a retry.
         `old` had succeeded, and `spec` is that of the new `task`."""
         old_task = await self._records.get(old.id.run_id.action(old.parent))
-        change = await self.traces.predict(root, old, spec)
+        plan = plan_of(root.run_spec)
+        if plan.rerun & {old.name, *names_of(task)} or old.id.action in plan.forced:
+            return Rerun.REPEAT
+        change = await self.staleness.of_trace(root, old, spec)
         change = change or await self.staleness.of_caller(root, old_task, task, old.updated_at or old.created_at, spec)
         return Rerun.REPEAT if change else Rerun.RETRY
 
