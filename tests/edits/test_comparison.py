@@ -252,9 +252,17 @@ def test_modules_are_found_below_any_folder():
     assert "not a decorated function" in found.of("src.app.pipe", "unknown").code
 
 
+def test_a_package_may_export_everything_of_its_modules_by_their_full_names():
+    package = {f"kit/m{n}": f"K{n} = 70{n}" for n in range(8)}
+    package["kit/__init__"] = "".join(f"from kit.m{n} import *\n" for n in range(8))
+    files = small("return kit.K1", "import kit", **package)
+    assert reasons(files, "701", "0", ["first", "last"]) == {"first": "`K1` changed"}
+
+
 def test_a_pickle_can_name_any_function_but_not_a_task_that_is_only_called():
     assert edits(FILES, "text.title()", "text").of("pipe", "load").pickles == "`title` changed"
     assert edits(FILES, "[:WIDTH]", "").of("pipe", "load").pickles == ""
+    assert edits(small("return 1", "import pipe\nALL = [pipe]"), "1000", "1").of("pipe", "first").pickles
 
 
 TRACED = """

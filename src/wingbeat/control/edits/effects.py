@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import sys
 from collections.abc import Iterable
+from functools import cache
 
 from wingbeat.control.edits import vocabulary as known
 from wingbeat.control.edits.modules import Found, Statement
@@ -27,6 +28,7 @@ class Effects:
         """`used_libraries` are those of both bundles, since an import whose last use was removed gains no effect."""
         self._program, self._used_libraries = program, used_libraries
         self._effects: dict[Statement, bool] = {}
+        self._is_inert, self._has_hooks = cache(self._judge_use), cache(self._find_hooks)
         self._active = Reachable(self._activity)
         self._hooked = Reachable(self._hooks)
         self._constructs = Reachable(self._enumeration)
@@ -65,7 +67,7 @@ class Effects:
     def _are_inert(self, mentions: Iterable[tuple[Mention, Found]]) -> bool:
         return all(self._is_inert(mention.use, found) for mention, found in mentions if not mention.depth)
 
-    def _is_inert(self, use: Use, found: Found) -> bool:
+    def _judge_use(self, use: Use, found: Found) -> bool:
         if use in _UNDERSTOOD:
             return True
         if use not in _NOT_CALLED and not _is_pure(found):
@@ -104,7 +106,7 @@ class Effects:
         eager = (found for mention, found in self._program.mentions[statement] if not mention.depth)
         return self._has_hooks(statement), [each for found in eager for each, _ in found.values]
 
-    def _has_hooks(self, statement: Statement) -> bool:
+    def _find_hooks(self, statement: Statement) -> bool:
         for node in _classes(statement):
             chains = (chain_of(each.value) or ("",) for each in node.keywords)
             if any(self._program.modules.find(statement.module, chain).values for chain in chains):
@@ -124,12 +126,13 @@ class Effects:
         """Whether one of their values may change something when it is called or read."""
         return bool(self._active.of(statements))
 
-    def _activity(self, statement: Statement) -> tuple[int, list[Statement]]:
+    def _activity(self, statement: Statement | Found) -> tuple[int, Iterable[Statement | Found]]:
+        if isinstance(statement, Found):
+            return not _is_pure(statement), [each for each, _ in statement.values]
         program = self._program
         if program.scans[statement].code.acts_later or statement in program.tasks or statement in program.entry_points:
             return 1, []
-        used = [found for mention, found in program.mentions[statement] if mention.use is not Use.DECLARES]
-        return not all(map(_is_pure, used)), [each for found in used for each, _ in found.values]
+        return 0, [found for mention, found in program.mentions[statement] if mention.use is not Use.DECLARES]
 
 
 def _is_pure(found: Found) -> bool:

@@ -29,6 +29,8 @@ _NEEDED_STRENGTH: dict[type, int] = {ast.ClassDef: 1, ast.FunctionDef: 2, ast.As
 """Of a word in a string, to name such a definition. See `Uses.words`."""
 _ANCHORED, _LITERAL, _COMPUTED = 1, 2, 4
 """What a path is made of: a folder of the bundle, relative text, anything else."""
+_DIRECT_EDGES = 16
+"""A name with more binders gets a node, which its mentions share."""
 ANY_LIBRARY = "*"
 
 
@@ -239,6 +241,8 @@ class Graph:
                 edges.append(self._node(Kind.LIBRARY, traits.library))
             elif name == "importlib.metadata.version":  # It names a distribution, whose modules are not known.
                 edges.append(self._node(Kind.LIBRARY, ANY_LIBRARY))
+        if len(edges) > _DIRECT_EDGES:
+            edges = [self._node(Kind.GROUP, "name", tuple(edges), edges)]
         return edges, may_reach
 
     def _reach(self, statement: Statement, reach: Reach, word: str) -> list[Node]:
@@ -361,6 +365,7 @@ class Graph:
         program = self.program
         statements = [each for each in program.statements if each not in program.entry_points]
         values = {node for each in statements for node in self.edges[self.code[each]]}
+        values.update(*(edges for node, edges in self.edges.items() if node.label in ("name", "namespace")))
         for each in statements:
             has_code = isinstance(each.node, DEFINITIONS) or program.scans[each].defines
             if has_code and (each not in program.tasks or self.values[each] in values):

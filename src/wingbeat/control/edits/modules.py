@@ -108,7 +108,7 @@ class Modules:
         """The same for a name in `statement`, whose functions may also import it."""
         if is_global and not statement.syntax.nested_imports:
             return self.find(statement.module, chain)
-        found = [self.follow(each, chain[1:]) for each in statement.syntax.nested_imports if each.name == chain[0]]
+        found = [self.follow(each, chain[1:]) for each in statement.syntax.nested_binders.get(chain[0], ())]
         if is_global:
             found.append(self.find(statement.module, chain))
         if len(found) == 1:
@@ -122,7 +122,7 @@ class Modules:
 
     def lookup(self, chain: Chain) -> Found:
         """What a full name refers to, whether or not its module is imported."""
-        return self.follow(Import("", chain, chain))
+        return self.follow(Import("", chain[:1], chain[:1]), chain[1:])
 
     def follow(self, each: Import, attributes: Chain = ()) -> Found:
         if (found := self._followed.get((each, attributes))) is None:
@@ -132,11 +132,10 @@ class Modules:
 
     def _through(self, each: Import, attributes: Chain, found: Found, seen: set[tuple[Module, Chain]]) -> None:
         chain, before = each.target + attributes, len(found.values) + len(found.modules) + len(found.external)
+        # Python finds the module by its path. Only the imported name can be an attribute, so a chain never grows.
+        length = max(len(each.target) - (each.name != "*"), each.base is None)
         for root in self.roots(each):
-            if each.base is not None:
-                self._in_place(root, chain, found, seen)
-            else:
-                self._in_place(root + chain[:1], chain[1:], found, seen)
+            self._in_place(root + chain[:length], chain[length:], found, seen)
             for module in self._at.get(root + each.target, ()) if each.name == "*" else ():
                 found.imports += module.binders.get("__all__", ())
         unknown = before == len(found.values) + len(found.modules) + len(found.external)
@@ -156,7 +155,7 @@ class Modules:
             self._in_place((*place, chain[0]), chain[1:], found, seen)
 
     def _in_module(self, module: Module, chain: Chain, found: Found, seen: set[tuple[Module, Chain]]) -> None:
-        if (module, chain) in seen or len(chain) > 32:  # Cyclic imports can make a name grow.
+        if (module, chain) in seen:
             return
         seen.add((module, chain))
         for statement in module.binders.get(chain[0], ()):

@@ -6,6 +6,7 @@ import ast
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from importlib.util import decode_source
 from typing import NamedTuple
 
@@ -50,6 +51,13 @@ class Syntax:
     nested_imports: tuple[Import, ...]
     """Those in functions and classes."""
     has_walrus: bool
+
+    @cached_property
+    def nested_binders(self) -> dict[str, list[Import]]:
+        binders: dict[str, list[Import]] = {}
+        for each in dict.fromkeys(self.nested_imports):
+            binders.setdefault(each.name, []).append(each)
+        return binders
 
 
 @dataclass(eq=False)
