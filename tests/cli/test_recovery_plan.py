@@ -61,6 +61,13 @@ def test_a_dry_run_creates_no_run_and_the_recovery_follows_its_plan(project, run
     assert "Unlike the plan, ran 1 call of `extract`: its inputs are new" in moved["text"]
 
 
+def test_a_parallel_call_that_the_sdk_holds_back_until_after_a_rerun_is_reused(run, tmp_path):
+    call, one_at_a_time = f"both --table {tmp_path}/table", "--env _F_P_CNC=1"
+    run("--name both", call)
+    done = run(f"--recover both --rerun extract {one_at_a_time}", call)
+    assert names(done["recovery"]["reused"]) == ["rate"], done["text"]
+
+
 def test_a_plan_needs_a_run_to_recover(project):
     assert "add --recover RUN" in project.shell("wingbeat run --dry-run followed.py total").err
     done = project.shell("wingbeat run --dry-run --recover nowhere followed.py total --cities []")

@@ -175,6 +175,8 @@ class ActionRecord(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     # Recovery: the identity (as `run/action`) whose outputs this one reuses.
     recovered_from: str = ""
     rerun: Rerun = Rerun.NONE
+    called_at: dt.datetime | None = None
+    """In a recovery: its parent made the call without knowing of any result from after this time."""
     artifacts_due: bool = False
     """Whether artifacts among its outputs are to be registered once it has ended."""
     revision: int = 0

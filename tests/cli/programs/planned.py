@@ -1,3 +1,4 @@
+import asyncio
 import os
 from pathlib import Path
 
@@ -27,6 +28,11 @@ async def total(table: str) -> int:
 @env.task
 async def main(table: str) -> int:
     return await rate() * await total(await extract(table))
+
+
+@env.task
+async def both(table: str) -> int:
+    return (await asyncio.gather(extract(table), rate()))[1]
 
 
 @env.task

@@ -55,6 +55,7 @@ from wingbeat.resources import (
     TaskAction,
     TaskId,
 )
+from wingbeat.sdk.replay.contract import BATCH_KEY
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 from wingbeat.storage.error_file import read_error_file
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, Store
@@ -103,44 +104,49 @@ class Enqueuer:
             raise InvalidRequest(f"action {id} is neither a task, nor a trace, nor a condition")
 
     async def _child(self, id: ActionId, request: Any) -> None:
+        batch = ""
         if request.WhichOneof("spec") == "condition":
             _check_condition(request.condition)
             task, spec = None, request.condition.SerializeToString(deterministic=True)
         else:
             if not request.task.spec.HasField("task_template"):
                 raise InvalidRequest(f"action {id} has no task template")
+            if BATCH_KEY in (config := request.task.spec.task_template.config):
+                batch = config.pop(BATCH_KEY)
             task = wire.task_id(request.task.id) if request.task.HasField("id") and request.task.id.name else None
             task = task or wire.template_task_id(request.task.spec.task_template)
             spec = request.task.spec.SerializeToString(deterministic=True)
         try:
             try:
-                await self._create(id, request, task, spec)
+                await self._create(id, request, task, spec, batch)
             except AlreadyExists:
                 if await self._was_cancelled(id):
                     # Somebody who asks at the same time may be faster.
                     with contextlib.suppress(AlreadyExists):
-                        await self._create(id, request, task, spec, anew=True)
+                        await self._create(id, request, task, spec, batch, anew=True)
         except (Gone, InvalidRequest):
             # A known child is confirmed even if its parent has ended, or if a new one like it would be refused.
             if not await self._known(id):
                 raise
 
     async def _create(
-        self, id: ActionId, request: Any, task: TaskId | None, spec: bytes, *, anew: bool = False
+        self, id: ActionId, request: Any, task: TaskId | None, spec: bytes, batch: str, *, anew: bool = False
     ) -> None:
         # A cached parent will do, because the store checks the owner again. But it cannot justify a refusal: another
         # replica may have created a new action under that name.
         cached = self._store.recall(id.run_id.action(request.parent_action_name))
         if cached is not None and not cached.deleting and not cached.terminal:
             with contextlib.suppress(Gone):
-                return await self._create_below(cached, id, request, task, spec, anew)
+                return await self._create_below(cached, id, request, task, spec, batch, anew)
         parent = await self._live_parent(id, request.parent_action_name)
-        return await self._create_below(parent, id, request, task, spec, anew)
+        return await self._create_below(parent, id, request, task, spec, batch, anew)
 
     async def _create_below(
-        self, parent: TaskAction, id: ActionId, request: Any, task: TaskId | None, spec: bytes, anew: bool
+        self, parent: TaskAction, id: ActionId, request: Any, task: TaskId | None, spec: bytes, batch: str, anew: bool
     ) -> None:
         record = child_record(id, request, task, now())
+        if batch:
+            record.called_at = self._recovery.reruns.start_of_batch(parent.metadata.uid, batch, record.created_at)
         if not anew and is_recovering(parent) and await self._known(id):
             raise AlreadyExists(id)
         claimed: set[str] = set()

@@ -15,7 +15,7 @@ from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.counterparts import Match
 from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.recovery_plan import Receipt, plan_of, with_reuse_of_unchanged
-from wingbeat.control.workflow.reruns import Ends
+from wingbeat.control.workflow.reruns import Ends, time_of
 from wingbeat.control.workflow.reuse_rules import Decision, Repetition
 from wingbeat.control.workflow.staleness import origin_of
 from wingbeat.database import RecordNotFound, Records
@@ -69,9 +69,9 @@ class _Order:
     def sibling_before(self, call: _Call) -> str:
         for (run, origin), (in_run, in_origin) in self._ends.items():
             if origin == call.origin.id.run:
-                name = in_origin.before(call.origin, call.origin.created_at)
+                name = in_origin.before(call.origin, time_of(call.origin))
             else:
-                name = in_run.before(call.old, call.old.created_at if run == call.old.id.run else None)
+                name = in_run.before(call.old, time_of(call.old) if run == call.old.id.run else None)
             if name:
                 return name
         return ""
@@ -169,7 +169,7 @@ class Planner:
         self._reusable[name] += 1
         if decision.warning:
             self._warnings.append(f"`{name}` will be reused{decision.warning}")
-        if earlier := parent.reruns.before(call):
+        if (earlier := parent.reruns.before(call)) not in ("", name):
             self._reused_after.setdefault(earlier, {})[f"`{name}`"] = None
         if self._oldest is None or call.origin.created_at < self._oldest.created_at:
             self._oldest = call.origin

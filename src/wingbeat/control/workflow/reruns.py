@@ -28,6 +28,8 @@ from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 from wingbeat.storage.protocol import EntryUnusable
 
 _REMEMBERED_PARENTS = 4096
+_REMEMBERED_BATCHES = 20_000
+_BATCH_LENGTH = 64
 _OUTPUT_BYTES = 16 << 20
 _CHANGED = (
     f"SELECT {rows.COLUMNS} FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? AND parent = ? "
@@ -80,10 +82,18 @@ class Reruns:
         self._storage = storage
         self._specs = Specs(records)
         self._parents: OrderedDict[tuple[ActionId, dt.datetime], _Children] = OrderedDict()
+        self._batches: OrderedDict[tuple[str, str], dt.datetime] = OrderedDict()
+
+    def start_of_batch(self, parent_uid: str, batch: str, arrival: dt.datetime) -> dt.datetime:
+        """When the first call of a batch arrived; see BATCH_KEY. Forgetting a batch can only make calls run again."""
+        start = self._batches.setdefault((parent_uid, batch[:_BATCH_LENGTH]), arrival)
+        if len(self._batches) > _REMEMBERED_BATCHES:
+            self._batches.popitem(last=False)
+        return start
 
     async def before(self, call: ActionRecord) -> str:
         """The name of a writer that had ended when `call`, or a task above it, was made."""
-        return await self._before(call, call.id.run_id.action(call.parent), call.created_at)
+        return await self._before(call, call.id.run_id.action(call.parent), time_of(call))
 
     async def since(self, old: ActionRecord, skipped: list[ActionId]) -> str:
         """The name of a writer that earlier recoveries ran after `old` got its result. They may have reused it on
@@ -116,7 +126,7 @@ class Reruns:
                 parent = await self._records.get(parent_id)
                 if name := (await self._children(parent)).writers.before(call, at):
                     return name
-                call, parent_id, at = parent, parent_id.run_id.action(parent.parent), parent.created_at
+                call, parent_id, at = parent, parent_id.run_id.action(parent.parent), time_of(parent)
         return ""
 
     async def _children(self, parent: ActionRecord) -> _Children:
@@ -168,6 +178,10 @@ class Reruns:
 def map_of(call: ActionRecord) -> str:
     """The group of the `flyte.map` that made the call, or empty. The SDK names it TASK_map, or TASK_GROUP."""
     return call.group if call.task and call.group.startswith(f"{call.task.name}_") else ""
+
+
+def time_of(call: ActionRecord) -> dt.datetime:
+    return call.called_at or call.created_at
 
 
 def _end(call: ActionRecord) -> dt.datetime:

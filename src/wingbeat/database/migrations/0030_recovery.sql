@@ -1,5 +1,6 @@
 -- How an action that a recovery runs relates to the earlier run. The index finds those of a parent that have changed.
 ALTER TABLE actions ADD COLUMN rerun INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE actions ADD COLUMN called_at BIGINT;
 CREATE INDEX reruns_by_revision ON actions (org, project, domain, run, parent, revision) WHERE rerun > 0;
 
 -- What a recovery needs to know about a run besides its actions; see database/run_facts.py.

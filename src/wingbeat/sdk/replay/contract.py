@@ -14,6 +14,9 @@ DIFFERENCE_KEY = "wingbeat.dev/replay-difference"
 """In the JSON state of `StateService.Put`: an object with the `attempt` and the `message` for an event."""
 REUSE_KEY = "wingbeat.dev/reuse"
 """In the same state: a `ReuseRequest` of control/workflow/trace_reuse.py. The reply is JSON in the status message."""
+BATCH_KEY = "wingbeat.dev/batch"
+"""In a recovery, in the `config` of a child's template, from which the server removes it. Calls have the same value
+if their task received no result between them."""
 MAX_REPEATED = 200
 """Of the calls that ran again, how many that reply lists."""
 

@@ -30,7 +30,7 @@ from .bodies import original_of
 from .branches import current, current_launch, hidden, refuse_leftover
 from .branches import install as install_branches
 from .comparison import decode
-from .contract import LAUNCH_VARIABLE, question_of
+from .contract import BATCH_KEY, LAUNCH_VARIABLE, question_of
 from .differences import action_id
 from .generators import is_generator
 from .history import QUESTION_PREFIX
@@ -56,6 +56,7 @@ _CORE = f"{_CORE_MODULE}:Controller"
 _REMOTE = "flyte._internal.controllers.remote._controller:"
 _CHECKPOINT = "property flyte.models:TaskContext.checkpoint"
 _options: contextvars.ContextVar[str] = contextvars.ContextVar("wingbeat_options", default="")
+_batch: contextvars.ContextVar[str] = contextvars.ContextVar("wingbeat_batch", default="")
 _unfit: dict[str, str] = {}
 """Why the SDK does not fit, for each part of `OPTIONAL` that is off."""
 
@@ -127,6 +128,20 @@ def _sorted(value: Any) -> Any:
 # -- children and traces -----------------------------------------------------------------------------------------------
 
 
+async def note_batch(original: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """The SDK delays the calls of a wide fan-out, so their arrival does not tell the server that they are parallel."""
+    branch = current()
+    if branch is None or not branch.launch.options.recovering or _unfit:
+        return await original(*args, **kwargs)
+    launch = branch.launch
+    token = _batch.set(f"{launch.options.generation}/{len(launch.sequencer.delivered)}")
+    try:
+        return await original(*args, **kwargs)
+    finally:
+        with contextlib.suppress(ValueError):  # An abandoned coroutine is closed in another context.
+            _batch.reset(token)
+
+
 async def call_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any) -> Any:
     if (branch := current()) is None:
         return await original(controller, *args, **kwargs)
@@ -187,6 +202,9 @@ async def submit(original: Any, controller: Any, action: Any) -> Any:
         return await original(controller, action)
     action.inputs_uri = action.inputs_uri.replace(f"/{action.name}/", f"/{call.name}/")
     action.action_id.name = call.name
+    if batch := _batch.get():
+        action.task = copy.deepcopy(action.task)
+        action.task.task_template.config[BATCH_KEY] = batch
     try:
         await call.launch.journal.commit()
         return _unless_refused(await original(controller, action))
@@ -442,6 +460,10 @@ OPTIONAL = {
         "differences are only in the task's log, and a recovery reuses no trace",
         {},
         (f"def {_CORE}._run_coroutine_in_controller_thread", f"attribute {_CORE}._state_service"),
+    ),
+    "replay of parallel calls": OptionalHooks(
+        "a recovery may run the later calls of a wide fan-out again",
+        {f"async {_REMOTE}RemoteController.{name}": note_batch for name in ("submit", "submit_task_ref")},
     ),
     "replay warning for threads": OptionalHooks(
         "a call in a thread without the task's context gets no warning", {THREADS_NEED: watch_calls}
