@@ -28,7 +28,7 @@ MUTANTS = {
     "code that runs at import": (effects.Effects, "_is_effect", lambda self, statement: False),
     "calls at import": (effects.Effects, "_is_active", lambda self, statements: False),
     "decorators that register": (effects, "_only_wraps", lambda node, depth: True),
-    "base classes that register": (effects.Effects, "_is_plain_base", lambda self, statement: True),
+    "base classes that register": (effects.Effects, "_find_hooks", lambda self, statement: False),
     "dynamic look-ups": (graph.Graph, "_reaches", lambda *arguments: ()),
     "the order of imports": (comparison, "reordered", lambda *arguments: {}),
     "data files": (comparison, "_differing", lambda a, b: [e for e in _differing(a, b) if e.endswith(".py")]),
