@@ -66,7 +66,7 @@ def test_the_unaffected_children_of_an_edited_parent_are_reused_each_once(projec
     assert (edited["outputs"], ran(edited)) == ([100 + 9 + 1000, first["outputs"][1]], {"stage": 1, "leaf": 2})
     told = project.why(edited)
     assert f"Reused from {first['run']}: ask, draw (2 calls)" in told
-    assert "Ran leaf (2 calls): `RATE` changed" in told and "Ran stage: `stage` and `RATE` changed" in told
+    assert "Ran leaf (2 calls): `RATE` changed" in told and "Ran stage: `RATE` and `stage` changed" in told
 
 
 def test_a_cache_hit_from_before_an_edit_is_pointed_out_and_can_be_replaced(project):

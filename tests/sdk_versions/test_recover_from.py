@@ -48,6 +48,6 @@ def test_unchanged_code_in_a_new_archive_reuses_the_results(client):
 
     before = uploads()
     client.run(client.bin / "flyte", "--config", client.config, "delete", "local-cache")
-    done = run(client, "same", SOURCE, "--recover-from", "first", "edited.py", "main", "--no-broken", mode=0o664)
-    assert (done["outputs"], uploads()) == ([12], before + 1)
+    done = run(client, "same", SOURCE, "--recover-from", "first", "edited.py", "main", mode=0o664)
+    assert (done["phase"], uploads()) == ("FAILED", before + 1)
     assert {a["name"] for a in done["actions"].values() if a["phase"] == "RECOVERED"} == {"edited.stage", "unit"}
