@@ -119,10 +119,6 @@ class TraceReuse:
         variables = code_of(task_spec).variables | plan_of(root.run_spec).variables
         if variables.get(MODE_VARIABLE, "").strip().lower() == "off":
             return f"its task has {MODE_VARIABLE}=off"
-        return await self.change(root, trace, task_spec)
-
-    async def change(self, root: ActionRecord, trace: ActionRecord, task_spec: bytes) -> str:
-        """The same for a task with the hooks."""
         reason = await self._unusable(root, trace)
         if reason or trace.name in plan_of(root.run_spec).reuse:
             return reason
