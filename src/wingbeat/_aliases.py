@@ -108,6 +108,7 @@ _NAME_MOVES = (
     ("cli.why", "_legacy.story", "PAGE"),
     ("control.artifacts.specs", "_legacy.helpers", "KIND describe_partition"),
     ("control.artifacts.versions", "_legacy.paging", "groups select"),
+    ("control.workflow.recovery", "_legacy.helpers", "CHECKS_AT_ONCE"),
     ("control.rpc.listing", "_legacy.paging", "MAX_TOKEN next_token page read_token record_query"),
     ("control.data.logs", "logs", "LogSource NoLogs"),
     ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),

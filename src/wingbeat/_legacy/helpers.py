@@ -18,6 +18,7 @@ from wingbeat.sdk.needs import unmet
 from wingbeat.sdk.reusable.execution import NEEDS
 from wingbeat.storage import ObjectMissing
 
+CHECKS_AT_ONCE = 32
 LEAVE_SECONDS = 8.0
 SECRET_LIMIT = 256 * 1024
 WEBHOOK_WAIT = 5.0

@@ -191,7 +191,7 @@ class Planner:
 
     async def _judge_trace(self, root: ActionRecord, parent: _Parent, call: _Call) -> Decision:
         old, plan = call.old, plan_of(root.run_spec)
-        if reason := await self._recovery.traces.predict(root, old, parent.spec):
+        if reason := await self._recovery.trace_reuse.predict(root, old, parent.spec):
             return Decision(
                 reason, overridable=reason == await self._recovery.staleness.of_trace(root, old, parent.spec)
             )

@@ -21,6 +21,7 @@ import msgspec
 import structlog
 from flyteidl2.common.run_pb2 import RelationType
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.auth import Role, caller
 from wingbeat.catalog.inventory import Inventories
 from wingbeat.control.data.specs import Specs
@@ -104,7 +105,7 @@ class Recovery:
         self.rules = ReuseRules(db, records, storage, self.staleness, self.inventories)
         self.reruns = Reruns(records, storage)
         self._answers = Answers(records, self.staleness, self._predict)
-        self.traces = TraceReuse(records, storage, self.staleness, self.reruns, self.rules.loss, namespace)
+        self.trace_reuse = TraceReuse(records, storage, self.staleness, self.reruns, self.rules.loss, namespace)
         self._records = records
 
     async def source(self, run_spec: Any, run: RunId) -> str:
@@ -245,7 +246,7 @@ class Recovery:
     async def _predict(self, root: ActionRecord, old: ActionRecord, caller: ActionRecord) -> bool:
         """Whether a call of an earlier run, which the new `caller` has yet to repeat, will run."""
         if old.action_type == ActionType.TRACE:
-            return bool(await self.traces.predict(root, old, await self._specs.of(caller)))
+            return bool(await self.trace_reuse.predict(root, old, await self._specs.of(caller)))
         spec = await self.staleness.next_spec(old, await self._specs.of(caller))
         call = Repetition(old=old, new=old, spec=spec, match=await self.counterparts.predict(old))
         return bool((await self.rules.judge(root, call)).reason)
@@ -279,7 +280,7 @@ class Recovery:
         if not (places := _places(task.id, task.metadata.annotations.get(ANNOTATION_RECOVER_FROM))):
             return False
         root = await self._root(task.id)
-        decision = await self.traces.decide(root, await self._records.get(task.id), places, request)
+        decision = await self.trace_reuse.decide(root, await self._records.get(task.id), places, request)
         if decision.reason:
             await self._not_reused(root, request.name, decision.reason)
         if decision.warning:
@@ -336,6 +337,34 @@ class Recovery:
             if len(self._reported) > REMEMBERED_RUNS:
                 self._reported.popitem(last=False)
 
+    async def traces(self, id: ActionId, where: str, run_spec: Any = None) -> list[ActionRecord]:
+        """Records for the traces that succeeded below the namesakes of the action `id`. Their names derive from its
+        name, so those of other counterparts are of no use. `run_spec` is needed before the run has a record.
+
+        It is for released callers; the server decides each trace in `take_trace`."""
+        if not (places := [each for each in _places(id, where) if each.action == id.action]):
+            return []
+        stored = (await self._root(id)).run_spec if run_spec is None else run_spec.SerializeToString()
+        old = {each.id.action: each for place in reversed(places) for each in await self._records.children(place)}
+        at = now()
+        return [
+            msgspec.structs.replace(
+                record,
+                id=id.run_id.action(name),
+                phase=ActionPhase.RECOVERED,
+                recovered_from=result_of(record),
+                created_at=at,
+                started_at=at,
+                ended_at=at,
+                updated_at=at,
+            )
+            for name, record in old.items()
+            if record.action_type == ActionType.TRACE
+            and record.phase in wire.SUCCESS_PHASES
+            and record.output_uri
+            and name not in plan_of(stored).forced
+        ]
+
     async def _root(self, id: ActionId) -> ActionRecord:
         return await self._records.get(id.run_id.action(ROOT_ACTION))
 
@@ -351,3 +380,6 @@ def _places(id: ActionId, annotation: str | None) -> list[ActionId]:
     """The counterparts of the action `id`."""
     parts = [each.partition("/") for each in annotation.split(",")] if annotation else []
     return [msgspec.structs.replace(id, run=run, action=action or id.action) for run, _, action in parts]
+
+
+forward_attributes(__name__)
