@@ -222,6 +222,7 @@ def test_those_still_survive_an_edit_of_another_task(body, top):
 
 
 def test_a_file_that_does_not_parse_affects_those_that_import_it():
+    assert "cannot parse pipe.py" in reasons(small("def broken(:"), "1000", "1001", ["first"])["first"]
     files = small("import newer", newer="def broken(:")
     assert reasons(files, "1000", "1001", ["first"]) == {"first": "pipe.py changed, and newer.py cannot be parsed"}
     assert reasons(small("return 1", newer="def broken(:"), "1000", "1001", ["first"]) == {}

@@ -43,7 +43,8 @@ _OF_IMAGES = re.compile(r"(^|/)(requirements[^/]*\.txt|pyproject\.toml|(uv|poetr
 
 def compare(old: Bundle, new: Bundle) -> Edits:
     sources, data = _differing(old.sources, new.sources), _differing(old.data, new.data)
-    pair = _Pair(*_graphs(old, new), sources, data)
+    graphs = _graphs(old, new)
+    pair = _Pair(*graphs, sources, data)
     links = [path for each in (new, old) for path, digest in each.data.items() if digest.startswith(LINK)]
     importable = [path for path in data if path.endswith(_IMPORTABLE)]
     importable += [path for path in pair.unused if re.split(r"[/.]", path)[0] in _IMPORTED_BY_PYTHON]
@@ -54,6 +55,8 @@ def compare(old: Bundle, new: Bundle) -> Edits:
     changed = f"{_listed(sources + data)} changed"
     if links:
         return pair.edits(Verdict.of_all(f"{changed}, and {links[0]} is a link, which may lead there"), for_all=True)
+    if unparsed := [module.path for graph in graphs for module in graph.entries if not module.file.parsed]:
+        return pair.edits(Verdict.of_all(f"{changed}, and the server's Python cannot parse {_listed(unparsed)}"))
     return pair.edits(Verdict.of_all(f"{changed}, and the task is not a decorated function of the bundle"))
 
 

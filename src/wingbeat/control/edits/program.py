@@ -167,7 +167,8 @@ class Program:
         """What the strings and data files name, so that a library could load it."""
         text = "\n".join(self._texts)
         scripts = {"".join(each) + "." for each in _IMPORTED.findall(text)}
-        loose = set(self.modules.all) - _closure(self.task_modules, self.imported)
+        with_tasks = _closure(self.task_modules, self.imported)
+        loose = set(self.modules.all) - with_tasks
         starters = {s.module for m in loose for s in m.statements if self._mentions_task(s)}
         for word in sorted({*self._strings, *_DOTTED.findall(text), *scripts}):
             chain = split_word(word.rstrip(".:"))
