@@ -55,8 +55,8 @@ class Trial:
             (package / "__init__.py").write_text("")
             (package / "rules.py").write_text(f"RATE = {10**program.unbundled}\n")
         elif kind == "lost files":
-            folders = list((server.data / "storage").rglob(f"seed{program.seed}-*"))
-            files = [file for each in folders for file in each.rglob("*") if file.suffix in (".txt", ".parquet")]
+            folders = list((server.data / "storage" / "raw").rglob(f"seed{program.seed}-*"))
+            files = [file for each in folders for file in each.rglob("*") if file.is_file()]
             assert files, folders
             for file in files:
                 file.unlink()
