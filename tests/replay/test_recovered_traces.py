@@ -102,6 +102,7 @@ def test_traces_without_outputs_are_reused_and_keep_what_follows(server):
         ("with_file", "it writes local files, such as $TMPDIR/rows.csv"),
         ("with_argument", "it changes its argument `messages`"),
         ("with_variable", "it changes the variable `SETTINGS`"),
+        ("with_seed", "it changes the seeded generator of `random`"),
     ],
 )
 def test_a_trace_with_effects_on_its_task_runs_again(server, task, reason):
@@ -169,3 +170,9 @@ def test_a_child_in_a_worker_reuses_its_trace_unless_it_follows_a_rerun(server):
     chain = Chain(server, "nested")
     assert executed(chain.recover()) == []
     assert executed(chain.recover(rerun="extract")) == ["see"]
+
+
+def test_an_unseeded_draw_is_reused(server):
+    chain = Chain(server, "without_seed")
+    run = chain.recover()
+    assert run.result == chain.first.result and "generator" not in why(run)

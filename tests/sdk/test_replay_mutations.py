@@ -1,9 +1,11 @@
 """What counts as a trace's change of its arguments or variables."""
 
+import contextlib
 import contextvars
 import functools
 import logging
 import os
+import sqlite3
 import threading
 
 import numpy as np
@@ -11,7 +13,7 @@ import pandas as pd
 import pydantic
 import pytest
 
-from wingbeat.sdk.replay.mutations import Snapshot
+from wingbeat.sdk.replay.mutations import SeededGenerators, Snapshot
 
 
 class Chat(pydantic.BaseModel):
@@ -95,3 +97,27 @@ def test_a_changed_variable_is_named_but_the_use_of_a_library_object_is_not(trac
     snapshot = Snapshot(trace, (), {})
     trace()
     assert snapshot.changed_variable() == name
+
+
+@pytest.mark.parametrize("in_memory", [True, False])
+def test_the_rows_of_a_database_count_only_if_it_is_in_memory(tmp_path, in_memory):
+    with contextlib.closing(sqlite3.connect(":memory:" if in_memory else tmp_path / "db")) as db:
+        db.execute("CREATE TABLE t (x)")
+
+        def trace():
+            with db:
+                db.execute("INSERT INTO t VALUES (1)")
+
+        snapshot = Snapshot(trace, (), {})
+        trace()
+        assert snapshot.changed_variable() == ("db" if in_memory else "")
+
+
+@pytest.mark.parametrize(("seed", "change"), [(0, "the seeded generator of `numpy.random`"), (None, "")])
+def test_a_draw_counts_only_if_the_generator_is_seeded(seed, change):
+    np.random.seed(seed)
+    snapshot = Snapshot(lambda: None, (), {})
+    np.random.random()
+    states = snapshot.changed_generators()
+    np.random.seed(seed)
+    assert SeededGenerators().change(states) == change

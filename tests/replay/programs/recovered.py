@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import dataclasses
+import random
 import tempfile
 import threading
 import uuid
@@ -205,3 +206,19 @@ async def breaks(folder: str) -> None:
 async def nested(folder: str) -> None:
     await extract(folder)
     await breaks(folder)
+
+
+@flyte.trace
+async def sample() -> float:
+    return random.random()
+
+
+@env.task
+async def with_seed(folder: str) -> str:
+    random.seed(0)
+    return str([await sample(), sorted(await asyncio.gather(sample(), sample())), random.random()])
+
+
+@env.task
+async def without_seed(folder: str) -> str:
+    return str([await sample(), await sample()])

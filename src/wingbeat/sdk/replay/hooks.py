@@ -264,6 +264,9 @@ async def find_trace(original: Any, controller: Any, action_id: Any, *args: Any,
     if (call := CALL_IN_PROGRESS.get()) is None or not call.name:
         return await original(controller, action_id, *args, **kwargs)
     launch, action_id.name = call.launch, call.name
+    if launch.options.recovering or call.earlier:
+        # The SDK's first lookup draws from `random`, so a seeded task would get other numbers without it.
+        await original(controller, action_id, *args, **kwargs)
     call.outcome = await launch.traces.recorded(call, call.typed)
     # The SDK would run a trace again if its watch has not delivered the record within 5 seconds.
     deadline = time.monotonic() + TRACE_SYNC_SECONDS * (call.reused or call.name in launch.history.children)

@@ -26,11 +26,17 @@ _ARRAYS = ("numpy", "pandas")
 _DATA = (*_ARRAYS, "collections", "datetime", "decimal", "pathlib", "types")
 """The packages whose objects are compared by their content even in a variable."""
 _ASSIGNMENTS = {dis.opmap["STORE_ATTR"], dis.opmap["STORE_SUBSCR"]}
+_GENERATORS: dict[str, Callable[[Any], Any]] = {
+    "random": lambda module: module.getstate(),
+    "numpy.random": lambda module: module.get_state(legacy=False),
+}
+_SEEDED_INSIDE = -1
+"""In place of a generator's state before a trace that seeds it."""
 _Read = Callable[[], Any]
 
 
 class Snapshot:
-    """Fingerprints of what one call of a trace can reach, taken before its body runs. They never leave the process.
+    """Fingerprints of what one call of a trace can reach, taken before its body runs.
 
     Its variables are the captured ones, and the global ones that it or the project's functions below it mention.
     A change by another asyncio task during the call cannot be told from the trace's own."""
@@ -44,6 +50,8 @@ class Snapshot:
             if type(value) not in _SCALARS
         ]
         self._variables: list[tuple[str, _Read, Any]] = []
+        self._generators = generator_states()
+        self._seeds = code is not None and "seed" in _names_in(code)
         with contextlib.suppress(Exception):  # A proxy object can raise anything when it is inspected.
             classes = [type(value) for _, value, _ in self._arguments]
             for name, read in itertools.islice(_variables(function, classes), MAX_VARIABLES):
@@ -55,6 +63,45 @@ class Snapshot:
 
     def changed_variable(self) -> str:
         return next((name for name, read, old in self._variables if _fingerprint(read()) != old), "")
+
+    def changed_generators(self) -> dict[str, int]:
+        """Their states before the call, which are the only fingerprints that leave the process."""
+        changed = [name for name, state in generator_states().items() if state != self._generators.get(name)]
+        if self._seeds:
+            return dict.fromkeys(changed, _SEEDED_INSIDE)
+        return {name: self._generators[name] for name in changed if name in self._generators}
+
+
+class SeededGenerators:
+    """Tells whether skipping a trace changes later random numbers that would otherwise be the same in every process.
+
+    A global generator is seeded once it is found in a state that it also had in another process."""
+
+    def __init__(self) -> None:
+        self._earlier: set[tuple[str, int]] = set()
+        self._seeded: set[str] = set()
+
+    def add(self, states: dict[str, int]) -> None:
+        """`states` are from `Snapshot.changed_generators` in another process, here and below."""
+        self._earlier.update(states.items())
+
+    def change(self, states: dict[str, int]) -> str:
+        """What the trace changes, or empty. Call it where the trace would start."""
+        if not states:
+            return ""
+        self.add(states)
+        self._seeded.update(name for name, state in generator_states().items() if (name, state) in self._earlier)
+        seeded = [name for name, state in states.items() if name in self._seeded or state == _SEEDED_INSIDE]
+        return f"the seeded generator of `{seeded[0]}`" if seeded else ""
+
+
+def generator_states() -> dict[str, int]:
+    """Checksums of the global random generators that have been imported."""
+    states = {}
+    for name, getter in _GENERATORS.items():
+        with contextlib.suppress(KeyError, AttributeError):
+            states[name] = zlib.crc32(pickle.dumps(getter(sys.modules[name]), protocol=5))
+    return states
 
 
 @functools.lru_cache(maxsize=1024)
@@ -160,6 +207,8 @@ class _Pickler(pickle.Pickler):
         package, attributes = kind.__module__.partition(".")[0], getattr(value, "__dict__", {})
         if package == "flyte":  # Reading a `DataFrame` changes it.
             return tuple, ()
+        if package == "sqlite3":
+            return tuple, (_changes_in_memory(getattr(value, "connection", value)),)
         if package in _ARRAYS and not self.is_argument and getattr(value, "size", 0) > MAX_CELLS:
             return tuple, (value.shape,)
         if _is_own(kind.__module__) and attributes and not isinstance(value, (dict, list, set)):
@@ -169,6 +218,16 @@ class _Pickler(pickle.Pickler):
             return NotImplemented
         # Clients, locks and loggers change with every use. A model that is fitted gets new attributes.
         return tuple, (kind.__name__, [name for name in attributes if name[0] != "_" and not hasattr(kind, name)])
+
+
+def _changes_in_memory(connection: Any) -> int:
+    """Of SQLite. The rows of a file outlive the process, and a rerun would add them twice."""
+    with contextlib.suppress(Exception):  # It may be closed, or belong to another thread.
+        with contextlib.closing(connection.cursor()) as cursor:
+            cursor.row_factory = None
+            _, _, file = cursor.execute("PRAGMA database_list").fetchone()
+        return 0 if file else int(connection.total_changes)
+    return 0
 
 
 def _is_cached(kind: type, name: str) -> bool:

@@ -18,6 +18,7 @@ from .history import QUESTION_PREFIX, Entry, History, Record
 from .journal import Journal, files_in, in_background
 from .launch import Call, Launch
 from .matching import has_code
+from .mutations import SeededGenerators
 from .runs import RECONNECT_SECONDS
 
 REQUESTS_AT_ONCE = 16
@@ -56,12 +57,15 @@ class Reuse:
         self._questions: set[str] = set()
         """The conditions that the task has created, and not waited for."""
         self._announced = False
+        self._generators = SeededGenerators()
 
     async def offer(self, call: Call) -> Offer | None:
         if not (reply := await self._request(call)):
             return None
         earlier = await self._earlier(reply["folder"], reply["source"].partition("/")[2])
         doubt = self._other_history(call, reply["repeated"]) or _objection(call, earlier, reply["rerun"])
+        if earlier is not None and (generator := self._generators.change(earlier.note.get("generators", {}))):
+            doubt = doubt or f"it changes {generator}"
         if earlier is not None and not earlier.note.get("returned"):
             await self.decline(call, "it had raised an error")
             return None
@@ -119,11 +123,17 @@ class Reuse:
             return None
         with self._launch.sequencer.lock:
             if folder not in self._journals:
-                self._journals[folder] = in_background(_read_traces(folder))
+                self._journals[folder] = in_background(self._load(folder))
         try:
             return (await asyncio.shield(asyncio.wrap_future(self._journals[folder]))).get(name)
         except Exception:  # The trace runs again, with that as its reason.
             return None
+
+    async def _load(self, folder: str) -> dict[str, Earlier]:
+        traces = await _read_traces(folder)
+        for each in traces.values():  # Parallel traces may draw in another order.
+            self._generators.add(each.note.get("generators", {}))
+        return traces
 
     async def _request(self, call: Call, **fields: Any) -> Any:
         launch = self._launch

@@ -25,7 +25,7 @@ from .history import Entry
 from .journal import Journal
 from .launch import Call, Launch
 from .local_files import TEMPORARY, LocalFiles, left_by, locate
-from .mutations import Snapshot
+from .mutations import SeededGenerators, Snapshot
 from .pickles import Unpickler, dump, dumps
 from .reuse import Offer, mutation_in
 
@@ -36,6 +36,7 @@ SEARCHED = 2**24
 LARGEST = 2**28
 """Bytes of a pickle. A larger result is not worth a second copy in every run."""
 FILES_ADVICE = "Return the files from the trace as a flyte.io.File or Dir, and download them outside it"
+GENERATOR_ADVICE = "Give the trace a generator of its own, such as random.Random(seed)"
 MUTATION_ADVICE = "Return the new value from the trace, and assign it outside"
 
 
@@ -67,6 +68,7 @@ class Traces:
         """Those that the SDK is about to record, although their bodies have not run."""
         self._streams: dict[str, Stream] = {}
         self._snapshots: dict[str, Snapshot] = {}
+        self._generators = SeededGenerators()
         self._inner: dict[str, set[str]] = {}
         """For each running trace, the traces that were called inside one meanwhile."""
         self._files: LocalFiles | None = None
@@ -241,6 +243,8 @@ class Traces:
             launch.differences.warn(f"{call.earlier.title} had changed the local file {note['changed'][0]}")
         elif mutation := mutation_in(note):
             launch.differences.warn(f"{call.record.label} had changed {mutation}, and is skipped. {MUTATION_ADVICE}")
+        elif generator := self._generators.change(note.get("generators", {})):
+            launch.differences.warn(f"{call.record.label} had changed {generator}, and is skipped. {GENERATOR_ADVICE}")
 
     def _prevent_suspension(self, call: Call, note: Entry) -> None:
         """Not for a variable, which is often a client or a cache that is filled on first use."""
@@ -262,6 +266,7 @@ class Traces:
             "changed": [launch.differences.mask(path) for path in changed[:3]],
             "argument": snapshot.changed_argument(),
             "variable": snapshot.changed_variable(),
+            "generators": snapshot.changed_generators(),
             "inner": sorted(self._inner.pop(call.name)),
         }
         self._prevent_suspension(call, effects)
