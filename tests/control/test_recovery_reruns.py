@@ -1,5 +1,7 @@
 """A task that runs again may change data outside its outputs, so the calls after it are not reused."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.workflow.run_definition_pb2 import TaskAction, TraceAction
@@ -9,6 +11,7 @@ from tests.control.test_recovery_labels import labelled
 
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.workflow.reruns import Reruns
+from wingbeat.control.workflow.staleness import Staleness
 
 FOLLOWS = "it follows `extract`, whose rerun may change data that it reads"
 
@@ -169,3 +172,15 @@ async def test_a_task_and_its_parents_run_again_if_its_secret_resolves_to_anothe
     await flow.begin("second", "first")
     assert await flow.calls("before") + await flow.nested("stage", "query", secret="database") == ran == flow.planned
     assert await flow.reasons() == dict.fromkeys(ran, "the secret 'database' changed")
+
+
+@pytest.mark.parametrize(("kept", "warnings"), [([], 1), (["left"], 0), (["right"], 0)])
+async def test_a_call_in_a_branch_must_still_follow_one_of_the_parallel_calls(flow, plane, monkeypatch, kept, warnings):
+    monkeypatch.setattr(Staleness, "of_caller", AsyncMock(return_value="`main` changed"))
+    await flow.start("left")
+    await flow.calls("right")
+    await flow.end("left")
+    await flow.calls("export", "total")
+    await flow.begin("second", "first")
+    assert await flow.calls(*kept, "total") == []
+    assert len((await report(plane, "second")).warnings) == warnings

@@ -11,7 +11,8 @@ import os
 import re
 import time
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import is_dataclass
 from itertools import islice
 from pathlib import Path
 
@@ -26,9 +27,10 @@ _IMPORT = re.compile(r"\bfrom [\w.]+ import \([^)]{0,5000}|\bfrom [\w.]+ import 
 _NAME_IN_STRING = re.compile(r"(?<![\w.-])[\w.-]+(?=[\"':/])|(?<=-m )[\w.]+")
 
 
-def outside_files(root: Path, bundled: Collection[Path]) -> dict[str, float]:
+def outside_files(root: Path, bundled: Collection[Path], inputs: Iterable[object] = ()) -> dict[str, float]:
     """The seconds since each such file changed, for the most recent ones, by their path in the project. `root` is the
-    folder of the bundle. A file counts if code that counts names it, or its folder, in an import or a string."""
+    folder of the bundle. A file counts if code that counts names it, or its folder, in an import or a string.
+    It also counts if one of the run's `inputs` has its path, or its folder's, even outside the project."""
     root = root.resolve()
     project = _project_of(root)
     inside = {path.resolve() for path in bundled}
@@ -37,8 +39,8 @@ def outside_files(root: Path, bundled: Collection[Path]) -> dict[str, float]:
         if path not in inside:
             for name in _names_of(path, project):
                 by_name[name].append(path)
-    found: set[Path] = set()
-    pending = list(inside)
+    found = set(islice(_named_by(inputs), SCANNED_FILES)) - inside
+    pending = [*inside, *found]
     while pending:
         named = {path for name in _mentions(pending.pop()) for path in by_name.pop(name, ())}
         pending += named - found
@@ -48,8 +50,31 @@ def outside_files(root: Path, bundled: Collection[Path]) -> dict[str, float]:
         with contextlib.suppress(OSError):
             # Unlike the modification time, this one also changes when an older file is moved into place.
             age = max(0.0, time.time() - path.stat().st_ctime)
-            ages.append((path.suffix != ".py", age, os.fsencode(path.relative_to(project)).decode(errors="replace")))
+            shown = path.relative_to(project) if path.is_relative_to(project) else path
+            ages.append((path.suffix != ".py", age, os.fsencode(shown).decode(errors="replace")))
     return {name: age for _, age, name in sorted(ages)[:REPORTED_FILES]}
+
+
+def _named_by(values: Iterable[object]) -> Iterator[Path]:
+    """Only absolute paths, because a task runs in another folder. Of a folder, the files directly in it."""
+    for value in values:
+        if isinstance(value, str):
+            with contextlib.suppress(OSError, ValueError):
+                if value.startswith("/"):
+                    path = Path(value).resolve()
+                    yield from filter(Path.is_file, path.iterdir() if path.is_dir() else [path])
+        elif isinstance(value, (list, tuple)):
+            yield from _named_by(value)
+        elif isinstance(value, dict):
+            yield from _named_by(value.values())
+        elif _is_users_model(value):
+            yield from _named_by(getattr(value, "__dict__", {}).values())
+
+
+def _is_users_model(value: object) -> bool:
+    """The SDK's files are models too, but are compared by content."""
+    kind = type(value)
+    return (is_dataclass(kind) or hasattr(kind, "model_fields")) and not kind.__module__.startswith("flyte.")
 
 
 def _project_of(root: Path) -> Path:

@@ -56,7 +56,7 @@ class PlanPrinter:
             "project": request.run_id.project or request.project_id.name,
             "domain": request.run_id.domain or request.project_id.domain,
             "run": MessageToDict(request),
-            "outside_files": outside_files(draft.root, draft.bundled) if draft.root else {},
+            "outside_files": outside_files(draft.root, draft.bundled, draft.inputs) if draft.root else {},
         }
 
         def ask() -> RecoveryPlan:

@@ -60,6 +60,8 @@ class Draft(NamedTuple):
     root: Path | None
     """The folder of its code bundle, if one was made."""
     bundled: Sequence[Path]
+    inputs: Sequence[Any] = ()
+    """The values that its task gets."""
 
 
 Result = Submitted | RanLocally | Failed | Draft
@@ -94,6 +96,7 @@ class Launcher:
     ) -> None:
         self._review = review
         self._bundle: tuple[Path | None, Sequence[Path]] = (None, ())
+        self._inputs: Sequence[Any] = ()
         self._labels, self._follow_build, self._warn, self._key_file = labels, follow_build, warn, key_file
         self._result: Result | None = None
         self._loading = self._claimed = self._unwind = False
@@ -152,7 +155,7 @@ class Launcher:
 
         async def create_run(client: Any, request: Any, **options: Any) -> Any:
             if self._claimed and all(label in request.run_spec.labels.values for label in self._labels):
-                draft = Draft(request, *self._bundle)
+                draft = Draft(request, *self._bundle, self._inputs)
                 if not await _in_thread(review, draft):
                     self._result = draft
                     raise _Finished
@@ -179,6 +182,7 @@ class Launcher:
                     await _in_thread(self._follow_build, _submitted(run))
                 return run
             self._claimed = True
+            self._inputs = (*args, *inputs.values())
             runner._labels = {**(runner._labels or {}), **self._labels} or None
             try:
                 run = await start(runner, task, *args, **inputs)

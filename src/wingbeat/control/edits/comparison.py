@@ -18,7 +18,7 @@ from wingbeat.control.edits.program import LINK, Bundle, Program
 from wingbeat.control.edits.reachable import Reachable
 from wingbeat.control.edits.syntax import Parser, Syntax, digest_of
 from wingbeat.control.edits.uses import Scan
-from wingbeat.control.edits.verdicts import Edits, Ignoring, Imports, TaskEdits, Verdict
+from wingbeat.control.edits.verdicts import Edits, Ignoring, Imports, TaskEdits, Verdict, Writes
 from wingbeat.control.edits.vocabulary import Reach
 
 NAMED = 3
@@ -101,8 +101,16 @@ class _Pair:
             if all(roots):
                 before, after = self._bits(roots, _SKIPPED[Ignoring.ENVIRONMENT])
                 imports = self._imports((before | after) & self._masks[Kind.LIBRARY])
-                tasks[entry] = TaskEdits((otherwise,) if for_all else self._verdicts(roots), imports)
+                writes = self._writes(roots) if (before | after) & self._masks[Kind.WRITE] else Writes()
+                tasks[entry] = TaskEdits((otherwise,) if for_all else self._verdicts(roots), imports, writes)
         return Edits(otherwise, tasks)
+
+    def _writes(self, roots: _Roots) -> Writes:
+        def first(*skipped: Kind) -> str:
+            before, after = self._bits(roots, _SKIPPED[Ignoring.ENVIRONMENT].union(skipped))
+            return min((node.label for node in self._among(before | after, Kind.WRITE)), default="")
+
+        return Writes(own=first(Kind.ENTRY, Kind.CALL), with_calls=first(Kind.ENTRY))
 
     def _verdicts(self, roots: _Roots) -> tuple[Verdict, ...]:
         verdicts = [self._verdict(roots, skipped) for skipped in _SKIPPED.values()]

@@ -51,6 +51,7 @@ class Kind(enum.IntEnum):
     """This and the remaining kinds are facts about the code that leads to them."""
     FILE = enum.auto()
     LIBRARY = enum.auto()
+    WRITE = enum.auto()
     TRACE = enum.auto()
     AMBIGUOUS = enum.auto()
 
@@ -211,6 +212,8 @@ class Graph:
                 edges.append(self._node(Kind.FILE, name.casefold()))
             else:
                 reaches.setdefault(Reach.FILES, ".".join(file))
+        if uses.writes:
+            edges.append(self._node(Kind.WRITE, uses.writes))
         for module in uses.probes:
             package = module.partition(".")[0]
             if package in self._modules.named:

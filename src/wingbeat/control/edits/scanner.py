@@ -194,6 +194,9 @@ class Scanner:
             scope = scope._replace(declares=True)
         if meaning.external:
             self._library_call(node, meaning.external, scope, use)
+        is_bundled = meaning.is_task or (meaning.is_function and not meaning.external)
+        if not is_bundled and _writes(word, meaning.external) and not _is_select(node):
+            scope.into.writes = meaning.external or word
         if word in ("query", "eval") and not (node.args and isinstance(node.args[0], ast.Constant)):
             scope.into.evaluates = True
         if use is Use.DECORATES:
@@ -394,6 +397,18 @@ def _reach_of_attribute(word: str) -> Reach | None:
     if word in ("subprocess_exec", "subprocess_shell"):  # Of an event loop
         return Reach.SCRIPTS
     return Reach.FILES if word in known.FILE_METHODS else None
+
+
+@lru_cache(4096)
+def _writes(word: str, name: str) -> bool:
+    return (word in known.WRITING or name in known.WRITING) and not name.startswith("sys.")
+
+
+def _is_select(call: ast.Call) -> bool:
+    match call.args:
+        case [ast.Constant(value=str() as text) | ast.JoinedStr(values=[ast.Constant(value=str() as text), *_]), *_]:
+            return _last_word(call.func) in ("execute", "sql") and text.lstrip().lower().startswith("select")
+    return False
 
 
 def _only_stores(name: str, use: Use) -> bool:

@@ -70,6 +70,8 @@ class Uses:
     """The names of the files that it reads, or the globals that hold their paths."""
     probes: list[str] = field(default_factory=list)
     """The modules that it looks for without importing them."""
+    writes: str = ""
+    """A function or method with which it seems to change files or databases."""
     evaluates: bool = False
     """Whether it has pandas evaluate a text from elsewhere, which can name its module's variables."""
     acts: bool = False

@@ -54,10 +54,19 @@ class Imports:
 
 
 @dataclass(frozen=True)
+class Writes:
+    """A function or method with which a task, in either bundle, seems to change files or databases."""
+
+    own: str = ""
+    with_calls: str = ""
+
+
+@dataclass(frozen=True)
 class TaskEdits:
     verdicts: tuple[Verdict, ...]
     """Indexed by `Ignoring`. The last one also stands for those that are missing."""
     imports: Imports = Imports()
+    writes: Writes = Writes()
 
 
 @dataclass(frozen=True)
@@ -79,13 +88,17 @@ class Edits:
         task = self.tasks.get((module, name))
         return task.imports if task else Imports()
 
+    def writes_of(self, module: str, name: str) -> Writes:
+        task = self.tasks.get((module, name))
+        return task.writes if task else Writes()
+
 
 def encode(edits: Edits) -> str:
     """One line of JSON, in which tasks with equal results share them."""
     groups: dict[str, dict[str, list[str]]] = {}
     for (module, name), task in edits.tasks.items():
         libraries = None if task.imports.libraries is None else sorted(task.imports.libraries)
-        result = json.dumps([[vars(each) for each in task.verdicts], libraries])
+        result = json.dumps([[vars(each) for each in task.verdicts], libraries, vars(task.writes)])
         groups.setdefault(result, {}).setdefault(module, []).append(name)
     return json.dumps([vars(edits.otherwise), [[*json.loads(result), names] for result, names in groups.items()]])
 
@@ -93,8 +106,8 @@ def encode(edits: Edits) -> str:
 def decode(line: bytes) -> Edits:
     otherwise, groups = json.loads(line)
     tasks = {}
-    for verdicts, libraries, modules in groups:
+    for verdicts, libraries, writes, modules in groups:
         imports = Imports(None if libraries is None else frozenset(libraries))
-        task = TaskEdits(tuple(Verdict(**each) for each in verdicts), imports)
+        task = TaskEdits(tuple(Verdict(**each) for each in verdicts), imports, Writes(**writes))
         tasks.update({(module, name): task for module, names in modules.items() for name in names})
     return Edits(Verdict(**otherwise), tasks)

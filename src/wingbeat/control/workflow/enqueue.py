@@ -26,6 +26,7 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import Busy, ControlError, Gone, InvalidRequest, NotNow
 from wingbeat.control.rpc.lengths import check_lengths
 from wingbeat.control.rpc.names import check_action_name
+from wingbeat.control.workflow.call_order import CallPosition
 from wingbeat.control.workflow.endings import CANCELLED
 from wingbeat.control.workflow.recovery import Recovery, is_recovering
 from wingbeat.control.workflow.taskactions import child_action, child_record
@@ -145,12 +146,13 @@ class Enqueuer:
         self, parent: TaskAction, id: ActionId, request: Any, task: TaskId | None, spec: bytes, batch: str, anew: bool
     ) -> None:
         record = child_record(id, request, task, now())
-        if batch:
-            record.called_at = self._recovery.reruns.start_of_batch(parent.metadata.uid, batch, record.created_at)
+        position, recovery = CallPosition.parse(batch), self._recovery
+        if position.batch:
+            record.called_at = recovery.reruns.start_of_batch(parent.metadata.uid, position.batch, record.created_at)
         if not anew and is_recovering(parent) and await self._known(id):
             raise AlreadyExists(id)
         claimed: set[str] = set()
-        while (taken := await _in_time(parent, self._recovery.take(parent, record, spec, claimed))).event is not None:
+        while (taken := await _in_time(parent, recovery.take(parent, record, spec, claimed, position))).event:
             if await self._taken_over(record, spec, taken.event):
                 return
             claimed.add(record.recovered_from)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import shlex
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -15,8 +15,8 @@ from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.counterparts import Match
 from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.recovery_plan import Receipt, plan_of, with_reuse_of_unchanged
-from wingbeat.control.workflow.reruns import Ends, time_of
-from wingbeat.control.workflow.reuse_rules import Decision, Repetition
+from wingbeat.control.workflow.reruns import Ends, end_of, time_of
+from wingbeat.control.workflow.reuse_rules import Decision, Repetition, outputs_of
 from wingbeat.control.workflow.staleness import origin_of
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.pacing import paced
@@ -90,6 +90,8 @@ class _Parent:
     depth: int = 0
     changed: _Order = field(default_factory=_Order)
     """The calls that run and are no retries."""
+    reused: dict[str, _Call] = field(default_factory=dict)
+    """The first reusable call of each name below it."""
 
 
 class Planner:
@@ -108,6 +110,11 @@ class Planner:
         self._warnings: list[str] = []
         self._reused_after: dict[str, dict[str, None]] = {}
         """By a call that runs and is no writer: the tasks that follow it."""
+        self._outside_warnings: list[str] = []
+        self._kept: dict[str, tuple[_Parent, _Call]] = {}
+        """The first reusable call of each name."""
+        self._later: dict[str, tuple[_Parent, _Call, bool]] = {}
+        """The last call of each name that runs, or follows one that does, and whether it runs."""
         self._oldest: ActionRecord | None = None
         """Of the actions that computed a reusable result."""
 
@@ -121,7 +128,11 @@ class Planner:
                 f"`{name}` runs first, so the reuse of {_listed(list(followers))} depends on equal inputs. If a task "
                 f"reads other data that `{name}` writes, add --rerun TASK"
             )
-        edited = await self._edited(outside_files)
+        unseen = [
+            *await self._edited(outside_files),
+            *await self._changed_in_place(roots[0], spec),
+            *self._outside_warnings,
+        ]
         running = Counter[str]()
         for (name, _, _), count in self._run.items():
             running[name] += count
@@ -131,8 +142,8 @@ class Planner:
             reusable=tuple(Calls(name, count) for name, count in self._reusable.items()),
             run=tuple(PlannedCalls(name, count, reason, option) for (name, reason, option), count in self._run.items()),
             notes=tuple(await self._notes(roots[0], spec)),
-            warnings=tuple(dict.fromkeys([*edited, *self._warnings])),
-            receipt=Receipt.of(expected, edited).encode(),
+            warnings=tuple(dict.fromkeys([*unseen, *self._warnings])),
+            receipt=Receipt.of(expected, list(dict.fromkeys(unseen))).encode(),
         )
 
     async def _visit(self, parent: _Parent) -> None:
@@ -143,6 +154,64 @@ class Planner:
                 await self._will_run(parent, call)
             else:
                 self._will_reuse(parent, call, decision)
+            if decision.reason or parent.reruns.before(call):
+                self._later[call.old.name] = (parent, call, bool(decision.reason))
+        await self._check_own_writes(parent)
+        if parent.above:
+            parent.above.reused = parent.reused | parent.above.reused
+
+    async def _check_own_writes(self, parent: _Parent) -> None:
+        """A changed parent may prepare other data for its calls. Most do not, so those calls are still reused."""
+        if not parent.reused:
+            return
+        oldest = min(parent.reused.values(), key=lambda call: call.origin.created_at)
+        task = next(
+            (each for each in parent.call.counterparts if each.id.run == oldest.origin.id.run), parent.call.origin
+        )
+        staleness, new = self._recovery.staleness, task if parent.above else self._root
+        if not await staleness.of_caller(self._root, task, new, end_of(task), parent.spec):
+            return
+        if word := (await staleness.writes(task, parent.spec)).own:
+            self._outside_warnings.append(
+                f"`{task.name}` uses `{word}`, and its code or inputs changed. If a reused task "
+                f"({_quoted(parent.reused)}) reads what it writes, add {_rerun_option(parent.reused)}"
+            )
+
+    async def _changed_in_place(self, old_root: ActionRecord, spec: bytes) -> list[str]:
+        """The warning that a call which runs may not find outside data as a reused call had left it."""
+        writers = [call for parent, call in self._kept.values() if await self._writes_outside(parent, call, runs=False)]
+        creators: dict[str, None] = {}
+        changers = []
+        for name, (parent, call, runs) in self._later.items():
+            started = time_of(call.origin)
+            before = [each.old.name for each in writers if end_of(each.origin) <= started]
+            if name in before and parent.reruns.before(call) in ("", name):  # A loop only continues.
+                before.remove(name)
+            if before and await self._writes_outside(parent, call, runs=runs):
+                creators.update(dict.fromkeys(before))
+                changers.append(f"a later `{name}`" if name in before else f"`{name}`")
+        if writers and (await self._recovery.staleness.writes(old_root, spec)).own:
+            creators.update(dict.fromkeys(each.old.name for each in writers))
+            changers.append(f"`{old_root.name}`")
+        if not changers:
+            return []
+        return [
+            f"{_listed(changers)} may have changed or deleted outside data from {_quoted(creators)}, which a recovery "
+            f"does not restore. If so, add {_rerun_option(creators)}"
+        ]
+
+    async def _writes_outside(self, parent: _Parent, call: _Call, *, runs: bool) -> bool:
+        """Whether there is evidence for that. The calls below one that `runs` are judged by themselves."""
+        old, staleness = call.origin, self._recovery.staleness
+        if old.action_type == ActionType.CONDITION:
+            return False
+        _, interface = outputs_of(old, await self._specs.of(old))
+        if not interface.outputs.variables:
+            return True
+        if old.action_type == ActionType.TRACE or await self._recovery.reruns.returns_data(old):
+            return False
+        writes = await staleness.writes(old, await staleness.next_spec(call.old, parent.spec))
+        return bool(writes.own if runs else writes.with_calls)
 
     async def _will_run(self, parent: _Parent, call: _Call) -> None:
         old, recovery, writer = call.old, self._recovery, ""
@@ -167,6 +236,9 @@ class Planner:
     def _will_reuse(self, parent: _Parent, call: _Call, decision: Decision) -> None:
         name = call.old.name
         self._reusable[name] += 1
+        if call.old.action_type != ActionType.CONDITION:
+            self._kept.setdefault(name, (parent, call))
+            parent.reused.setdefault(name, call)
         if decision.warning:
             self._warnings.append(f"`{name}` will be reused{decision.warning}")
         if (earlier := parent.reruns.before(call)) not in ("", name):
@@ -281,6 +353,14 @@ class Planner:
                 note = f"the image of environment {name!r} only adds {_listed(list(added.packages))}"
                 notes.append(note if added.modules is None else f"{note}, which affects only tasks that mention them")
         return notes
+
+
+def _rerun_option(names: Collection[str]) -> str:
+    return f"--rerun {shlex.quote(min(names))}" if len(names) == 1 else "--rerun TASK"
+
+
+def _quoted(names: Collection[str]) -> str:
+    return _listed([f"`{name}`" for name in names])
 
 
 def _listed(names: list[str]) -> str:

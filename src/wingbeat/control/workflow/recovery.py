@@ -30,6 +30,7 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.control.rpc.names import missing_run
 from wingbeat.control.workflow.answers import Answers
+from wingbeat.control.workflow.call_order import UNKNOWN_POSITION, CallOrder, CallPosition, OrderChange
 from wingbeat.control.workflow.counterparts import Counterparts, Match, result_of
 from wingbeat.control.workflow.image_changes import ComparableImages
 from wingbeat.control.workflow.recovery_plan import Receipt, check_names, names_of, plan_of
@@ -104,6 +105,7 @@ class Recovery:
         self.staleness = Staleness(db, records, storage, secrets, images)
         self.rules = ReuseRules(db, records, storage, self.staleness, self.inventories)
         self.reruns = Reruns(records, storage)
+        self._order = CallOrder(records, self.staleness, self.reruns)
         self._answers = Answers(records, self.staleness, self._predict)
         self.trace_reuse = TraceReuse(records, storage, self.staleness, self.reruns, self.rules.loss, namespace)
         self._records = records
@@ -144,7 +146,12 @@ class Recovery:
         return [each.id.run_id for each in roots]
 
     async def take(
-        self, parent: TaskAction, record: ActionRecord, spec: bytes = b"", claimed: Collection[str] = ()
+        self,
+        parent: TaskAction,
+        record: ActionRecord,
+        spec: bytes = b"",
+        claimed: Collection[str] = (),
+        position: CallPosition = UNKNOWN_POSITION,
     ) -> Taken:
         """Whether `record`, of a child that `parent` asks for, can have the end of its counterpart. `spec` is its
         TaskSpec or ConditionAction, if that may differ. `claimed` are results that other actions of the run have."""
@@ -163,7 +170,9 @@ class Recovery:
             was_called |= match.was_called
             had_succeeded |= match.had_succeeded
             if (old := match.earlier) is not None:
-                if not found and (taken := await self._judge(root, record, spec, match, old, places[:index])).event:
+                if not found:
+                    taken = await self._judge(root, record, spec, match, old, places[:index], position)
+                if taken.event:
                     return taken
                 found.append(old)
         if found:
@@ -185,18 +194,23 @@ class Recovery:
         match: Match,
         old: ActionRecord,
         skipped: list[ActionId],
+        position: CallPosition,
     ) -> Taken:
+        writer = await self.reruns.before(record) or await self.reruns.since(old, skipped)
         call = Repetition(
             old=old,
             new=record,
             spec=spec or await self._specs.of(old),
             match=match,
-            writer=await self.reruns.before(record) or await self.reruns.since(old, skipped),
+            writer=writer,
             why_void=partial(self._answers.why_void, root, record, old),
         )
         if old.action_type == ActionType.TASK and old.phase in wire.SUCCESS_PHASES:
             await self._announce_comparison(root, origin_of(old), call.spec)
-        decision = await self.rules.judge(root, call)
+        order = OrderChange() if writer else await self._order.change(root, record, old, position)
+        if order.warning:
+            await self._warn(root, order.warning)
+        decision = await self.rules.judge(root, msgspec.structs.replace(call, moved=order.reason))
         if decision.reason:
             return Taken(stale=decision.reason, lost=decision.lost)
         if decision.warning:

@@ -23,6 +23,7 @@ from wingbeat.resources.reuse import (
 
 _LISTED = 20
 _PLANNED_NAMES = 1000
+_WARNINGS = 10
 _WARNING_LENGTH = 4000
 _NAME = r"\A[^\x00]{0,256}\Z"
 _Name = Annotated[str, msgspec.Meta(pattern=_NAME)]
@@ -54,7 +55,7 @@ class Receipt(msgspec.Struct, frozen=True):
     expected: Annotated[dict[_Name, tuple[_Count, _Count]], msgspec.Meta(max_length=_PLANNED_NAMES)] = {}
     """By name, how many calls are reused and how many run."""
     warnings: Annotated[
-        list[Annotated[str, msgspec.Meta(max_length=_WARNING_LENGTH)]], msgspec.Meta(max_length=10)
+        list[Annotated[str, msgspec.Meta(max_length=_WARNING_LENGTH)]], msgspec.Meta(max_length=_WARNINGS)
     ] = []
     """Those that the run cannot find out for itself."""
 
@@ -62,7 +63,7 @@ class Receipt(msgspec.Struct, frozen=True):
     def of(cls, expected: dict[str, tuple[int, int]], warnings: list[str]) -> Receipt:
         """Without what exceeds the limits."""
         names = [name for name in expected if re.match(_NAME, name)][:_PLANNED_NAMES]
-        return cls({name: expected[name] for name in names}, [each[:_WARNING_LENGTH] for each in warnings])
+        return cls({name: expected[name] for name in names}, [each[:_WARNING_LENGTH] for each in warnings[:_WARNINGS]])
 
     def encode(self) -> str:
         return msgspec.json.encode(self).decode()

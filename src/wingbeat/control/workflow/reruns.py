@@ -46,11 +46,11 @@ class Ends:
     def is_first(self, call: ActionRecord) -> bool:
         """Whether adding the call could change an answer."""
         known = self._first.get(map_of(call))
-        return known is None or _end(call) < known[0]
+        return known is None or end_of(call) < known[0]
 
     def add(self, call: ActionRecord, name: str) -> None:
         if self.is_first(call):
-            self._first[map_of(call)] = (_end(call), name)
+            self._first[map_of(call)] = (end_of(call), name)
 
     def before(self, call: ActionRecord, at: dt.datetime | None) -> str:
         """The name of the first one that `call` follows if it is made at that time; None is after all of them."""
@@ -116,7 +116,7 @@ class Reruns:
 
     async def is_writer(self, task: ActionRecord, rerun: Rerun) -> bool:
         """Whether a task that runs, and ends as this one did, is a writer by itself."""
-        return rerun != Rerun.RETRY and not await self._returns_data(task)
+        return rerun != Rerun.RETRY and not await self.returns_data(task)
 
     async def _before(self, call: ActionRecord, parent_id: ActionId, at: dt.datetime | None) -> str:
         visited = set()
@@ -161,7 +161,7 @@ class Reruns:
             pending += children
         return ""
 
-    async def _returns_data(self, task: ActionRecord) -> bool:
+    async def returns_data(self, task: ActionRecord) -> bool:
         """Whether its outputs hold a file, folder or frame that later calls can compare by content."""
         uri, interface = outputs_of(task, await self._specs.of(task))
         if not task.output_uri or not may_name_data(interface):
@@ -184,7 +184,7 @@ def time_of(call: ActionRecord) -> dt.datetime:
     return call.called_at or call.created_at
 
 
-def _end(call: ActionRecord) -> dt.datetime:
+def end_of(call: ActionRecord) -> dt.datetime:
     if call.action_type == ActionType.TRACE:  # Its `ended_at` is from the clock of its task.
         return call.updated_at or call.created_at
     return call.ended_at or call.created_at

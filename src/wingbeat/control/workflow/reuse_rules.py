@@ -40,6 +40,8 @@ class Repetition(msgspec.Struct, frozen=True, kw_only=True):
     match: Match
     writer: str = ""
     """The task that ran again before it; see `reruns`."""
+    moved: str = ""
+    """Why its place among its parent's calls forbids its reuse; see `call_order`."""
     why_void: Callable[[], Awaitable[str]] = _no_reason
     """Why the answers at or below it no longer count; see `answers`."""
 
@@ -102,6 +104,7 @@ class ReuseRules:
         stale = await self._staleness.of_task(root, origin, call.spec, below, pickled=call.match.pickled)
         if not stale and call.writer:
             stale = f"it follows `{call.writer}`, whose rerun may change data that it reads"
+        stale = stale or call.moved
         if stale:
             # A task with answers runs even if its reuse is requested. Each of its conditions is then judged by itself.
             return Decision(stale, overridable=not below.answered)

@@ -49,7 +49,19 @@ class Branch:
     Its path depends only on its parent's path, its coroutine function, and how many of those that parent has started.
     """
 
-    __slots__ = ("__weakref__", "_counts", "_parent", "active_at", "called", "loop", "owner", "path", "task")
+    __slots__ = (
+        "__weakref__",
+        "_counts",
+        "_parent",
+        "_starter",
+        "active_at",
+        "called",
+        "loop",
+        "owner",
+        "path",
+        "previous",
+        "task",
+    )
 
     def __init__(self, owner: Owner, path: str, loop: asyncio.AbstractEventLoop, parent: Branch | None = None) -> None:
         self.owner, self.path, self.loop = owner, path, loop
@@ -60,6 +72,9 @@ class Branch:
         self.active_at: float = time.monotonic() if parent is None else parent.active_at
         """When it last received a result."""
         self.called = False
+        self._starter = self._parent
+        self.previous: str = "" if parent is None else parent.previous
+        """In a recovery, the last child action that its next call follows by the code, and not by chance."""
         self._counts: dict[str, int] = {}
 
     @property
@@ -71,6 +86,13 @@ class Branch:
         count = self._counts.get(key, 0)
         self._counts[key] = count + 1
         return count
+
+    def note_result(self, action: str) -> None:
+        """The branches above follow the action too, as far as they wait for this one."""
+        self.previous = action
+        above = self._starter() if self._starter else None
+        if above is not None and _waits_for(above.task(), self.task()):
+            above.note_result(action)
 
     def is_running(self) -> bool:
         """Whether the caller is its asyncio task."""
@@ -95,6 +117,16 @@ class Branch:
     def _is_current(self) -> bool:
         task = asyncio.current_task(self.loop)
         return task is not None and task is self.task()
+
+
+def _waits_for(task: Any, other: Any) -> bool:
+    """Whether an asyncio task awaits the other, directly or in `asyncio.gather`."""
+    awaited: Any = getattr(task, "_fut_waiter", None)
+    if not hasattr(awaited, "_children"):
+        return awaited is not None and awaited is other
+    if not hasattr(awaited, "_wingbeat_children"):  # A search of the list would make a fan-out quadratic.
+        awaited._wingbeat_children = set(awaited._children)
+    return other in awaited._wingbeat_children
 
 
 def is_blocked(loop: asyncio.AbstractEventLoop) -> bool:

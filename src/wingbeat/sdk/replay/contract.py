@@ -15,8 +15,10 @@ DIFFERENCE_KEY = "wingbeat.dev/replay-difference"
 REUSE_KEY = "wingbeat.dev/reuse"
 """In the same state: a `ReuseRequest` of control/workflow/trace_reuse.py. The reply is JSON in the status message."""
 BATCH_KEY = "wingbeat.dev/batch"
-"""In a recovery, in the `config` of a child's template, from which the server removes it. Calls have the same value
-if their task received no result between them."""
+"""In a recovery, in the `config` of a child's template, from which the server removes it. It has three words.
+Calls have the same first one if their task received no result between them. The second is MAIN_BRANCH or not, and the
+third names the last action that the call's branch has waited for, if any."""
+MAIN_BRANCH = "main"
 MAX_REPEATED = 200
 """Of the calls that ran again, how many that reply lists."""
 

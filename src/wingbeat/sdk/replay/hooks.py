@@ -30,7 +30,7 @@ from .bodies import original_of
 from .branches import current, current_launch, hidden, refuse_leftover
 from .branches import install as install_branches
 from .comparison import decode
-from .contract import BATCH_KEY, LAUNCH_VARIABLE, question_of
+from .contract import BATCH_KEY, LAUNCH_VARIABLE, MAIN_BRANCH, question_of
 from .differences import action_id
 from .generators import is_generator
 from .history import QUESTION_PREFIX
@@ -134,7 +134,8 @@ async def note_batch(original: Any, /, *args: Any, **kwargs: Any) -> Any:
     if branch is None or not branch.launch.options.recovering or _unfit:
         return await original(*args, **kwargs)
     launch = branch.launch
-    token = _batch.set(f"{launch.options.generation}/{len(launch.sequencer.delivered)}")
+    batch = f"{launch.options.generation}/{len(launch.sequencer.delivered)}"
+    token = _batch.set(f"{batch} {branch.path or MAIN_BRANCH} {branch.previous}")
     try:
         return await original(*args, **kwargs)
     finally:
@@ -148,7 +149,10 @@ async def call_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any
     task = args[1] if isinstance(args[0], int) else args[0]  # Older SDKs pass a sequence number first.
     async with branch.launch.enter(branch, f"task {task.name}", "", _variables_of(task)) as call:
         call.arguments = args, kwargs
-        return await original(controller, *args, **kwargs)
+        result = await original(controller, *args, **kwargs)
+    if call.launch.options.recovering:
+        branch.note_result(call.name)
+    return result
 
 
 async def call_deployed_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any) -> Any:

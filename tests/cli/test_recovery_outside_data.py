@@ -1,0 +1,57 @@
+"""A recovery does not roll back outside data. It runs a call again where that helps, and otherwise warns."""
+
+from pathlib import Path
+
+import pytest
+from tests.cli.test_recovery_plan import names, project, run  # noqa: F401
+
+TASKS = (Path(__file__).with_name("programs") / "tables.py").read_text()
+
+
+@pytest.fixture
+def main(run, tmp_path):  # noqa: F811
+    """Runs a `main` with this body, as a recovery of the previous one."""
+    runs = []
+
+    def main(body, options="", inputs=""):
+        source = f"{TASKS}\n@env.task\nasync def main(path: str = '') -> int:\n    {body}\n"
+        recover = f"--recover {runs[-1]}" if runs else ""
+        done = run(f"--env TABLE={tmp_path}/table {recover} {options}", f"main {inputs}", source)
+        if "--dry-run" not in options:
+            runs.append(done["run"])
+        return done
+
+    return main
+
+
+def test_a_change_in_place_and_a_removed_call_name_the_rerun_that_repairs_them(main):
+    main(body := "await load(); await double(); return await total()")
+    assert main(body, "--dry-run --rerun total")["warnings"] == []
+    (warning,) = main(body, "--dry-run --rerun double")["warnings"]
+    assert "`double` may have changed" in warning and "--rerun load" in warning
+    (warning,) = main(body := "await load(); return await total()")["warnings"]
+    assert "`total` no longer follows `double`" in warning and "--rerun load" in warning
+    done = main(body, "--rerun load")
+    assert (done["outputs"], done["warnings"]) == ({"o0": 100}, [])
+
+
+def test_a_call_that_now_waits_for_another_runs_again(main):
+    main("return (await asyncio.gather(total(), load()))[0]")
+    done = main("await load(); return await total()")
+    assert (done["outputs"], names(done["recovery"]["ran"])) == ({"o0": 100}, ["total"])
+
+
+def test_an_edited_parent_keeps_its_branches_and_gets_a_warning_only_if_it_writes(main):
+    main(body := "await branches(); return await total()")
+    done = main(f"{body} + 1")
+    assert (done["recovery"]["ran"], done["warnings"], done["plan"]["warnings"]) == ([], [], [])
+    (warning,) = main(f"table().write_text('5'); {body}", "--dry-run")["warnings"]
+    assert "`main` uses `write_text`" in warning and "`total`" in warning
+
+
+def test_an_edited_file_that_an_input_names_is_a_warning(main, tmp_path_factory):
+    (file := tmp_path_factory.mktemp("settings") / "rows.txt").write_text("1")
+    main(body := "return await total(path)", inputs=f"--path {file}")
+    file.write_text("2")
+    (warning,) = main(body, "--dry-run", f"--path {file}")["warnings"]
+    assert "rows.txt changed since run" in warning
