@@ -2,6 +2,7 @@
 
 import dataclasses
 import json
+import re
 from collections import Counter, defaultdict
 
 from .driver import reply
@@ -55,7 +56,7 @@ def _disturbed(program, plain, run):
     mismatch = bool(run.error) and run.error["code"] == "ReplayMismatch" and program.disturbance == "suspension"
     if run.error and not mismatch:
         yield f"the run failed: {run.error}"
-    elif mismatch or any(run.reports.values()):
+    elif mismatch or None in _asked_again(program, run):
         if not _may_differ(program, run):
             yield f"a difference is reported, but the code did the same: {run.error or run.reports}"
         elif not mismatch and not run.reports["main"]:
@@ -69,6 +70,14 @@ def _disturbed(program, plain, run):
             yield f"{program.victim} was not relaunched"
         yield from _values(program, plain, run)
         yield from _executions(program, plain, run, complete=True)
+
+
+def _asked_again(program, run):
+    """A retry runs a failed trace again, so later questions need new answers. Their labels; None for other reports."""
+    pattern = r"condition '(\w+)' is asked again, because trace trace_error_(s\d+)\w* ran before it"
+    repeated = {label for label, starts in run.by_label("start").items() if len(starts) > 1}
+    found = [re.search(pattern, report) for reports in run.reports.values() for report in reports]
+    return {each[1] if each and program.disturbance == "retry" and each[2] in repeated else None for each in found}
 
 
 def _may_differ(program, run):
@@ -96,6 +105,8 @@ def _executions(program, plain, run, *, complete):
     started, expected, again = run.by_label("start"), plain.by_label("start"), _may_run_again(program, run)
     for label in sorted({*started, *expected}):
         least, most = (0, 1) if label in program.cancelled else (len(expected[label]),) * 2
+        if label in _asked_again(program, run):
+            least = most = 2
         if not least * complete <= len(started[label]) <= most + again[label]:
             yield f"{label} ran {len(started[label])} times instead of {most}, as {started[label]}"
         elif label not in program.traces and len(set(started[label])) > most:
