@@ -1,13 +1,24 @@
 """What counts as a trace's change of its arguments or variables."""
 
+import configparser
 import contextlib
 import contextvars
+import decimal
 import functools
+import hashlib
+import http.server
+import io
+import itertools
 import logging
 import os
+import queue
+import random
 import sqlite3
+import sys
 import threading
 
+import click
+import httpx
 import numpy as np
 import pandas as pd
 import pydantic
@@ -121,3 +132,52 @@ def test_a_draw_counts_only_if_the_generator_is_seeded(seed, change):
     states = snapshot.changed_generators()
     np.random.seed(seed)
     assert SeededGenerators().change(states) == change
+
+
+@pytest.mark.parametrize(
+    ("make", "write"),
+    [
+        (lambda: random.Random(1), random.Random.random),
+        (itertools.count, next),
+        (lambda: iter([1, 2]), next),
+        (lambda: (n for n in range(3)), next),
+        (io.StringIO, lambda text: text.write("a")),
+        (hashlib.sha256, lambda digest: digest.update(b"a")),
+        (queue.Queue, lambda items: items.put(1)),
+        (configparser.ConfigParser, lambda parser: parser.add_section("a")),
+        (lambda: click.Option(["--rate"], default=1), lambda option: setattr(option, "default", 2)),
+    ],
+)
+def test_the_state_of_a_library_object_counts(make, write):
+    value = make()
+    snapshot = Snapshot(lambda: value, (), {})
+    assert snapshot.changed_variable() == ""
+    write(value)
+    assert snapshot.changed_variable() == "value"
+
+
+def test_a_request_does_not_change_its_client():
+    with http.server.HTTPServer(("127.0.0.1", 0), http.server.BaseHTTPRequestHandler) as server:
+        threading.Thread(target=server.handle_request).start()
+        with httpx.Client(trust_env=False) as client:
+            snapshot = Snapshot(lambda: client, (), {})
+            assert client.get(f"http://127.0.0.1:{server.server_port}").status_code == 501
+            assert snapshot.changed_variable() == ""
+
+
+@pytest.mark.parametrize(
+    ("trace", "name"),
+    [
+        (lambda: contextlib.chdir("/"), "os.getcwd()"),
+        (lambda: decimal.localcontext(prec=3), "decimal.getcontext()"),
+        (lambda: pd.option_context("display.precision", 1), "pandas.options"),
+        (lambda: np.printoptions(precision=1), "numpy.get_printoptions()"),
+        (lambda: contextlib.nullcontext(sys.path.append("plugins")), "path"),
+        (lambda: contextlib.nullcontext((decimal.Decimal(1) / 3, print(frame(), file=sys.stderr))), ""),
+    ],
+)
+def test_the_settings_of_the_process_count(trace, name, monkeypatch):
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    snapshot = Snapshot(trace, (), {})
+    with trace():
+        assert snapshot.changed_variable() == name

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Iterator
 import flyte
 
 env = flyte.TaskEnvironment(name="valueless")
-LOG = pathlib.Path(".ran")
-"""In the folder of the launch. A variable or a visible file would be an effect, for which a recovery runs a trace."""
+LOG = pathlib.Path(".cache/ran")
+"""In the folder of the launch. A variable or a file elsewhere would be an effect, for which a recovery runs a trace."""
 
 
 def ran(name: str) -> None:
@@ -80,6 +80,7 @@ async def child() -> None:
 
 async def calls() -> str:
     """Returns the traces whose bodies ran in this launch."""
+    LOG.parent.mkdir(exist_ok=True)
     LOG.write_text("")
     assert [await notify(), synchronous(), await unannotated(None), await optional(), await child()] == [None] * 5
     assert [await unannotated(3), await zero()] == [3, 0]

@@ -120,10 +120,13 @@ class Branch:
 
 
 def _waits_for(task: Any, other: Any) -> bool:
-    """Whether an asyncio task awaits the other, directly or in `asyncio.gather`."""
+    """Whether an asyncio task awaits the other, directly, in `asyncio.gather` or at the end of a task group."""
     awaited: Any = getattr(task, "_fut_waiter", None)
+    if awaited is None:
+        return False
     if not hasattr(awaited, "_children"):
-        return awaited is not None and awaited is other
+        groups = (getattr(callback, "__self__", None) for callback, _ in getattr(other, "_callbacks", None) or ())
+        return awaited is other or any(getattr(each, "_on_completed_fut", None) is awaited for each in groups)
     if not hasattr(awaited, "_wingbeat_children"):  # A search of the list would make a fan-out quadratic.
         awaited._wingbeat_children = set(awaited._children)
     return other in awaited._wingbeat_children

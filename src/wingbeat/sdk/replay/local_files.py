@@ -42,7 +42,7 @@ def folders_of(cwd: str) -> Folders:
 
 
 class WorkingFolder:
-    """Finds changes with one `stat` for each folder and watched file. Hidden ones, mostly caches, do not count."""
+    """Finds changes with one `stat` for each folder and watched file. Hidden folders, mostly caches, do not count."""
 
     def __init__(self, root: Path, others: tuple[str, ...] = ()) -> None:
         """It leaves out the folders that contain one of `others`."""
@@ -87,7 +87,7 @@ class WorkingFolder:
                 recent = time.time() - status.st_mtime < CLOCK_TICK
                 self._folders[folder] = 0 if recent else status.st_mtime_ns, {entry.name for entry in entries}
                 for entry in entries:
-                    if entry.name in known or entry.name.startswith((".", *_OF_LIBRARIES)) or entry.name in _IGNORED:
+                    if entry.name in known or entry.name.startswith((".nfs", *_OF_LIBRARIES)) or entry.name in _IGNORED:
                         continue
                     if not entry.is_dir(follow_symlinks=False):
                         found.append(entry.path)
@@ -98,7 +98,7 @@ class WorkingFolder:
     def _is_own(self, folder: os.DirEntry[str], device: int) -> bool:
         """In a container, the working folder can be the root."""
         has_other = any(f"{each}/".startswith(f"{folder.path}/") for each in self._others)
-        return not has_other and folder.stat().st_dev == device
+        return not has_other and not folder.name.startswith(".") and folder.stat().st_dev == device
 
 
 @dataclasses.dataclass

@@ -23,13 +23,38 @@ MAX_CELLS = 2**12
 """Of an array or data frame in a variable. A larger one is compared by its shape."""
 _SCALARS = (types.NoneType, bool, int, float, str, bytes)
 _ARRAYS = ("numpy", "pandas")
-_DATA = (*_ARRAYS, "collections", "datetime", "decimal", "pathlib", "types")
+_DATA = (*_ARRAYS, "array", "collections", "datetime", "decimal", "fractions", "pathlib", "types", "uuid")
 """The packages whose objects are compared by their content even in a variable."""
+_OUTPUTS = ("_io", "logging", "rich", "tqdm", "wingbeat")
+"""The packages whose objects change when a task prints or logs."""
 _ASSIGNMENTS = {dis.opmap["STORE_ATTR"], dis.opmap["STORE_SUBSCR"]}
 _GENERATORS: dict[str, Callable[[Any], Any]] = {
     "random": lambda module: module.getstate(),
     "numpy.random": lambda module: module.get_state(legacy=False),
+    "torch": lambda module: bytes(module.get_rng_state().tolist()),
 }
+_SETTINGS: dict[str, Callable[[Any], Any]] = {
+    "os.getcwd()": lambda module: module.getcwd(),
+    "decimal.getcontext()": lambda module: (module.getcontext().prec, module.getcontext().rounding),
+    "locale.setlocale()": lambda module: module.setlocale(module.LC_ALL),
+    "numpy.get_printoptions()": lambda module: module.get_printoptions(),
+    "pandas.options": lambda module: repr(module.options.d),
+    "torch.get_default_dtype()": lambda module: (module.get_default_dtype(), module.is_grad_enabled()),
+}
+"""State of the process that a function of a library changes. Each name begins with its module."""
+_STATES: dict[str, Callable[[Any], Any]] = {
+    "_hashlib.HASH": lambda value: value.digest(),
+    "_io.BytesIO": lambda value: (value.tell(), value.getbuffer().nbytes),
+    "_io.StringIO": lambda value: value.tell(),
+    "asyncio.queues.Queue": lambda value: value.qsize(),
+    "builtins.generator": lambda value: value.gi_frame and (value.gi_frame.f_lasti, dict(value.gi_frame.f_locals)),
+    "configparser.ConfigParser": lambda value: (value._sections, value._defaults),
+    "itertools.count": repr,
+    "random.Random": lambda value: value.getstate(),
+    "torch.Tensor": lambda value: value.is_inference() or value._version,
+    "torch.nn.parameter.Parameter": lambda value: value.is_inference() or value._version,
+}
+"""Of the types that have no public attributes for it."""
 _SEEDED_INSIDE = -1
 """In place of a generator's state before a trace that seeds it."""
 _Read = Callable[[], Any]
@@ -50,8 +75,8 @@ class Snapshot:
             if type(value) not in _SCALARS
         ]
         self._variables: list[tuple[str, _Read, Any]] = []
-        self._generators = generator_states()
-        self._seeds = code is not None and "seed" in _names_in(code)
+        self._generators, self._settings = generator_states(), _settings()
+        self._seeds = code is not None and any("seed" in name.split("_") for name in _names_in(code))
         with contextlib.suppress(Exception):  # A proxy object can raise anything when it is inspected.
             classes = [type(value) for _, value, _ in self._arguments]
             for name, read in itertools.islice(_variables(function, classes), MAX_VARIABLES):
@@ -62,7 +87,9 @@ class Snapshot:
         return next(changed, "")
 
     def changed_variable(self) -> str:
-        return next((name for name, read, old in self._variables if _fingerprint(read()) != old), "")
+        variables = (name for name, read, old in self._variables if _fingerprint(read()) != old)
+        settings = (name for name, value in _settings().items() if self._settings.get(name, value) != value)
+        return next(itertools.chain(variables, settings), "")
 
     def changed_generators(self) -> dict[str, int]:
         """Their states before the call, which are the only fingerprints that leave the process."""
@@ -104,6 +131,14 @@ def generator_states() -> dict[str, int]:
     return states
 
 
+def _settings() -> dict[str, Any]:
+    values = {}
+    for name, getter in _SETTINGS.items():
+        with contextlib.suppress(KeyError, AttributeError, OSError):
+            values[name] = getter(sys.modules[name.partition(".")[0]])
+    return values
+
+
 @functools.lru_cache(maxsize=1024)
 def _is_own(module: str) -> bool:
     """Whether it belongs to the project, and not to Python or a library."""
@@ -136,8 +171,7 @@ def _variables(trace: Any, classes: list[type]) -> Iterator[tuple[str, _Read]]:
             seen.add((place, name))
             value = read()
             if isinstance(value, types.ModuleType):
-                if value is os or _is_own(value.__name__):
-                    owners[value] = None
+                owners[value] = None
             elif isinstance(value, type):
                 owners.update(dict.fromkeys(_own_bases(value)))
             elif inspect.isroutine(value):
@@ -209,6 +243,10 @@ class _Pickler(pickle.Pickler):
             return tuple, ()
         if package == "sqlite3":
             return tuple, (_changes_in_memory(getattr(value, "connection", value)),)
+        if (state_of := _STATES.get(f"{kind.__module__}.{kind.__name__}")) is not None:
+            return tuple, (), (state_of(value),)
+        if package == "builtins" and hasattr(kind, "__length_hint__"):  # An iterator
+            return tuple, (value.__length_hint__(),)
         if package in _ARRAYS and not self.is_argument and getattr(value, "size", 0) > MAX_CELLS:
             return tuple, (value.shape,)
         if _is_own(kind.__module__) and attributes and not isinstance(value, (dict, list, set)):
@@ -216,8 +254,20 @@ class _Pickler(pickle.Pickler):
             return tuple, (), (state, getattr(value, "__pydantic_private__", None))
         if (self.is_argument and _can_reduce(value)) or package in _DATA or _is_own(kind.__module__):
             return NotImplemented
-        # Clients, locks and loggers change with every use. A model that is fitted gets new attributes.
-        return tuple, (kind.__name__, [name for name in attributes if name[0] != "_" and not hasattr(kind, name)])
+        return tuple, (kind.__name__,), _public_state(value, package)
+
+
+def _public_state(value: Any, package: str) -> list[Any]:
+    """Of a library's object. The private attributes of clients and locks change with every use."""
+    if package in _OUTPUTS:
+        return []
+    kind, attributes = type(value), getattr(value, "__dict__", {})
+    state = [item for item in attributes.items() if item[0][0] != "_" and not hasattr(kind, item[0])]
+    if package == "torch":
+        state += [attributes.get(name) for name in ("_parameters", "_buffers", "_modules")]
+    if issubclass(kind, dict):
+        state += itertools.islice(dict.items(value), MAX_CELLS)
+    return state
 
 
 def _changes_in_memory(connection: Any) -> int:
