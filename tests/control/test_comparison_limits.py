@@ -95,6 +95,7 @@ async def test_a_project_does_not_wait_for_the_code_of_another(start, frozen):
 
 
 async def test_the_largest_worker_gives_way_when_all_together_need_too_much_memory(start, frozen, monkeypatch):
+    monkeypatch.setattr(code_workers, "total_memory", lambda: code_workers.LIMITS.memory)
     large = start("large")
     first = await frozen.get()
     small = start("small")

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 from weakref import WeakValueDictionary
 
@@ -17,6 +18,7 @@ import structlog
 
 from wingbeat.control.edits.verdicts import Edits, encode
 from wingbeat.control.edits.worker import OUT_OF_MEMORY, Limits, Request
+from wingbeat.machine.system import cgroups
 from wingbeat.storage import Storage
 from wingbeat.storage.protocol import unreachable
 from wingbeat.storage.transfer import reading
@@ -53,8 +55,8 @@ class _Displaced(Exception):
 class ComparisonWorkers:
     """The server holds one chunk of a bundle at a time, and parses nothing. A worker gets no credentials.
 
-    A comparison queues only behind those of its own project. The limit on memory also holds for all workers together:
-    the largest then gives way, and starts again when another has ended."""
+    A comparison queues only behind those of its own project. If all workers together exceed `total_memory`,
+    the largest gives way, and starts again when another has ended."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
@@ -161,6 +163,12 @@ def _environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if name.endswith("LIBRARY_PATH")}
 
 
+@cache
+def total_memory() -> int:
+    """For all workers together: a quarter of the host's or the container's, and enough for one."""
+    return max(LIMITS.memory, min([psutil.virtual_memory().total, *cgroups.memory_limits()]) // 4)
+
+
 def _check_memory(pid: int) -> None:
     try:
         _resident[pid] = own = psutil.Process(pid).memory_info().rss
@@ -168,7 +176,7 @@ def _check_memory(pid: int) -> None:
         return
     if own > LIMITS.memory:
         raise _out_of_memory()
-    if sum(_resident.values()) > LIMITS.memory and own == max(_resident.values()):
+    if sum(_resident.values()) > total_memory() and own == max(_resident.values()):
         raise _Displaced
 
 
