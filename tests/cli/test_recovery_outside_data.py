@@ -29,7 +29,8 @@ def test_a_change_in_place_and_a_removed_call_name_the_rerun_that_repairs_them(m
     assert main(body, "--dry-run --rerun total")["warnings"] == []
     (warning,) = main(body, "--dry-run --rerun double")["warnings"]
     assert "`double` may have changed" in warning and "--rerun load" in warning
-    (warning,) = main(body := "await load(); return await total()")["warnings"]
+    planned, warning = sorted(main(body := "await load(); return await total()")["warnings"])
+    assert "`double` may have changed" in planned
     assert "`total` no longer follows `double`" in warning and "--rerun load" in warning
     done = main(body, "--rerun load")
     assert (done["outputs"], done["warnings"]) == ({"o0": 100}, [])
@@ -55,3 +56,21 @@ def test_an_edited_file_that_an_input_names_is_a_warning(main, tmp_path_factory)
     file.write_text("2")
     (warning,) = main(body, "--dry-run", f"--path {file}")["warnings"]
     assert "rows.txt changed since run" in warning
+
+
+def test_traces_and_tasks_that_return_files_can_change_data_in_place(main):
+    main(body := "await load(); await greet(); await export(); await triple(); await archive(); return 1")
+    warning = main(body, "--dry-run --rerun greet")["warnings"][0]
+    assert warning.startswith("`triple`, `archive` may have changed") and "--rerun load" in warning
+
+
+def test_the_ending_names_a_planned_call_that_was_not_made(main):
+    main("await load(); await double(); return int(table().read_text())")
+    (difference,) = main("await load(); return int(table().read_text())")["recovery"]["differences"]
+    assert difference.startswith("left out 1 call of `double`")
+
+
+def test_a_call_follows_the_task_group_before_it(main):
+    main("return (await asyncio.gather(total(), load()))[0]")
+    done = main("async with asyncio.TaskGroup() as group: group.create_task(load())\n    return await total()")
+    assert (done["outputs"], names(done["recovery"]["ran"])) == ({"o0": 100}, ["total"])

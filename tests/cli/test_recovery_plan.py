@@ -1,13 +1,18 @@
 """`wingbeat run --recover` prints its plan first, with the real SDK and one server."""
 
 import json
+import subprocess
+import time
+import venv
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.cli.test_run import Project
+from uv import find_uv_bin
 
 from wingbeat.cli.outside_files import outside_files
+from wingbeat.images.additions import installed_since
 
 SOURCE = (Path(__file__).with_name("programs") / "planned.py").read_text()
 PACKAGED = (Path(__file__).with_name("programs") / "packaged.py").read_text()
@@ -138,3 +143,30 @@ def test_the_files_outside_a_bundle_are_those_that_its_code_names_directly_or_no
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert outside_files(tmp_path / "flows", [tmp_path / "flows/pipe.py"]).keys() == used.keys()
+
+
+def test_absolute_paths_and_editable_packages_count_outside_the_project(tmp_path, monkeypatch):
+    used = ["data/a.csv", "more/b.csv", "other/acme/__init__.py", "other/acme/rates.py"]
+    source = f"from acme import rates\nimport re, pandas\nopen('{tmp_path}/data/a.csv')\nP('{tmp_path}/more', 'b.csv')"
+    files = dict.fromkeys([*used, "more/c.csv", "other/acme/unused.py"], "") | {"project/pipe.py": source}
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    monkeypatch.syspath_prepend(tmp_path / "other")
+    found = outside_files(tmp_path / "project", [tmp_path / "project/pipe.py"])
+    assert sorted(found) == [f"{tmp_path}/{name}" for name in used]
+
+
+@pytest.mark.slow
+def test_an_upgrade_is_a_new_package_and_a_link_from_another_environment_is_not(tmp_path, starts_processes):
+    def install(name, package):
+        python = tmp_path / name / "bin/python"
+        venv.create(tmp_path / name, symlinks=True)
+        subprocess.run([find_uv_bin(), "pip", "install", "-q", "--python", python, package], check=True)
+        return python
+
+    python, since = install("server", "tabulate==0.8.10"), time.time()
+    install("other", "tabulate==0.8.10")
+    assert installed_since(python, since) == []
+    install("server", "tabulate==0.9.0")
+    assert installed_since(python, since) == ["tabulate-0.9.0"]

@@ -14,6 +14,8 @@ class Pattern:
     changes: tuple[str, ...] = ("edit",)
     """Those that can affect it, besides other inputs."""
     imports: tuple[str, ...] = ()
+    warning: str = ""
+    """Its result may differ from a fresh run's if a warning of the plan matches this regular expression."""
 
 
 STEP = """
@@ -36,6 +38,25 @@ async def extract$n(x: int) -> str:
 async def total$n(name: str) -> int:
     return table$n().execute(f"SELECT sum(value) FROM {name}").fetchone()[0]
 """
+SHELF = """
+@env.task
+async def fill$n() -> int:
+    with shelve.open(f"{OUTSIDE}/shelf$n") as shelf:
+        shelf["stock"] = 1
+    return 1
+
+@env.task
+async def add$n(x: int) -> int:
+    with shelve.open(f"{OUTSIDE}/shelf$n") as shelf:
+        shelf["stock"] += x
+    return 1
+
+@env.task
+async def stock$n() -> int:
+    with shelve.open(f"{OUTSIDE}/shelf$n") as shelf:
+        return shelf["stock"]
+"""
+OVERWRITTEN = "`add$n`.* outside data from .*`fill$n`"
 EXPORT = """
 @env.task
 async def export$n(x: int) -> flyte.io.File:
@@ -71,6 +92,38 @@ async def store$n(x: int):
 """,
         'await store$n(x)\nx = await total$n("rows")',
         imports=("sqlite3",),
+    ),
+    "update in place": Pattern(
+        SHELF,
+        "await fill$n()\nawait add$n(x + $k)\nx = await stock$n()",
+        imports=("shelve",),
+        warning=OVERWRITTEN,
+    ),
+    "removed call": Pattern(
+        SHELF,
+        "await fill$n()\nif $k < 100:\n    await add$n(5)\nx += await stock$n()",
+        imports=("shelve",),
+        warning=OVERWRITTEN,
+    ),
+    "settings from the parent": Pattern(
+        """
+@env.task
+async def train$n() -> int:
+    return int(pathlib.Path(OUTSIDE, "epochs$n").read_text())
+""",
+        'with open(f"{OUTSIDE}/epochs$n", "w") as file:\n    print(x + $k, file=file)\nx = await train$n()',
+        warning="`train$n`.* reads .*writes",
+    ),
+    "generator in a trace": Pattern(
+        """
+DICE$n = random.Random($k)
+
+@flyte.trace
+async def roll$n() -> int:
+    return DICE$n.randrange(1000)
+""",
+        "x += await roll$n() + DICE$n.randrange(1000)",
+        imports=("random",),
     ),
     "file": Pattern(
         EXPORT
@@ -274,6 +327,7 @@ async def price$n(x: int) -> int:
 """,
         "x = await price$n(x)",
         ("unbundled file",),
+        warning=r"rules\.py",
     ),
     "question": Pattern(
         STEP,

@@ -7,8 +7,8 @@ from tests.support.server import Server
 
 from .trial import Trial
 
-SEEDS = (1, 3, 6, 11, 12)
-"""A class hook, a table, a secret, a question after other inputs, and a run of a redeployed task."""
+SEEDS = (23, 59, 16, 72, 0)
+"""A class hook, a table, a question after other inputs, a run of a redeployed task, and an update in place."""
 
 
 @pytest.mark.timeout(900)
@@ -20,4 +20,4 @@ def test_a_recovery_equals_a_fresh_run(tmp_path, starts_processes):
             counts += Trial(server, tmp_path / f"seed{seed}", seed).play()
     finally:
         server.stop()
-    assert counts["reused"] > 0 and counts["warned"] == 0
+    assert counts["reused"] > 0 and counts["warned"] == 1

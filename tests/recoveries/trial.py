@@ -1,13 +1,12 @@
 """Runs a generated program on a real server, changes something, and compares its recovery with a fresh run."""
 
 import json
+import re
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 
 from .generator import Program
-
-WARNED_OF = {"unbundled file": "rules.py"}
-"""Changes after which a recovery may differ, if a warning of its plan has this text."""
+from .patterns import PATTERNS
 
 
 class Trial:
@@ -27,12 +26,12 @@ class Trial:
         for _ in range(program.recoveries):
             kind, step = program.change()
             self._apply(kind)
-            warned = kind in WARNED_OF and self._warns(earlier["run"], WARNED_OF[kind])
             recovered, fresh = self._run("--recover", earlier["run"]), self._run()
             assert fresh["outputs"], fresh
             counts[kind] += 1
             if recovered["outputs"] != fresh["outputs"]:
                 story = self._server.wingbeat("why", recovered["run"]).out
+                warned = recovered["outputs"] and self._was_warned(recovered, fresh)
                 assert warned, f"{kind} for {step!r} in {program.steps}: a fresh run gives {fresh['outputs']}\n{story}"
                 return counts + Counter(warned=1)
             phases = [each["phase"] for each in self._server.actions(recovered["run"]) if each["id"] != "a0"]
@@ -66,9 +65,12 @@ class Trial:
         arguments = ("--data-dir", self._server.data, *options, "pipe.py", "main", "--scale", str(self._program.scale))
         return self._server.run("wingbeat", "run", *arguments, cwd=self._project, check=False, timeout=600)
 
-    def _warns(self, run, text):
-        lines = self._command("--recover", run, "--dry-run").text.splitlines()
-        return any("Warning" in line and text in line for line in lines)
+    def _was_warned(self, recovered, fresh):
+        """Whether the plan named the cause in the first step that differs."""
+        pairs = zip(recovered["outputs"]["o0"], fresh["outputs"]["o0"], strict=True)
+        n = next(n for n, (ours, theirs) in enumerate(pairs) if ours != theirs)
+        expected = PATTERNS[self._program.steps[n]].warning.replace("$n", str(n))
+        return expected and any(re.search(expected, each) for each in recovered["plan"]["warnings"])
 
     def _run(self, *options):
         self._runs += 1

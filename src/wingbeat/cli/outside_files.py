@@ -7,13 +7,15 @@ from an editable installation, or open a file by its absolute path. Only the cli
 from __future__ import annotations
 
 import contextlib
+import importlib.util
 import os
 import re
+import sys
 import time
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import is_dataclass
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 
 SCANNED_FILES = 50_000
@@ -25,17 +27,19 @@ _NOT_THE_PROJECTS = frozenset({"pyvenv.cfg", "conda-meta", "secrets.key"})
 _GENERATED = ("__pycache__", "node_modules", "site-packages")
 _IMPORT = re.compile(r"\bfrom [\w.]+ import \([^)]{0,5000}|\bfrom [\w.]+ import .*|\bimport .*")
 _NAME_IN_STRING = re.compile(r"(?<![\w.-])[\w.-]+(?=[\"':/])|(?<=-m )[\w.]+")
+_PACKAGE = re.compile(r"^[ \t]*(?:from|import) (\w+)", re.MULTILINE)
+_ABSOLUTE_PATH = re.compile(r"(?<=[\"'])~?/(?!dev/|proc/|sys/)[^\"'\n\0{*]{2,500}")
 
 
 def outside_files(root: Path, bundled: Collection[Path], inputs: Iterable[object] = ()) -> dict[str, float]:
     """The seconds since each such file changed, for the most recent ones, by their path in the project. `root` is the
     folder of the bundle. A file counts if code that counts names it, or its folder, in an import or a string.
-    It also counts if one of the run's `inputs` has its path, or its folder's, even outside the project."""
+    Outside the project, it must be in an editable installation, or have an absolute path in the code or `inputs`."""
     root = root.resolve()
     project = _project_of(root)
     inside = {path.resolve() for path in bundled}
     by_name: dict[str, list[Path]] = defaultdict(list)
-    for path in islice(_files_in(project), SCANNED_FILES):
+    for path in islice(chain(_files_in(project), _files_elsewhere(inside)), SCANNED_FILES):
         if path not in inside:
             for name in _names_of(path, project):
                 by_name[name].append(path)
@@ -55,13 +59,28 @@ def outside_files(root: Path, bundled: Collection[Path], inputs: Iterable[object
     return {name: age for _, age, name in sorted(ages)[:REPORTED_FILES]}
 
 
+def _files_elsewhere(bundled: Iterable[Path]) -> Iterator[Path]:
+    paths, packages = set(), set()
+    for text in map(_source_of, bundled):
+        paths.update(_ABSOLUTE_PATH.findall(text))
+        packages.update(_PACKAGE.findall(text))
+    for name in sorted(packages - sys.stdlib_module_names):
+        with contextlib.suppress(ImportError, ValueError):
+            spec = importlib.util.find_spec(name)
+            if spec and spec.origin and spec.has_location and "-packages/" not in spec.origin:
+                origin = Path(spec.origin).resolve()
+                yield from _files_in(origin.parent) if spec.submodule_search_locations else [origin]
+    for path in sorted(paths):
+        yield from islice(_named_by([path]), SCANNED_FILES // 20)
+
+
 def _named_by(values: Iterable[object]) -> Iterator[Path]:
     """Only absolute paths, because a task runs in another folder. Of a folder, the files directly in it."""
     for value in values:
         if isinstance(value, str):
             with contextlib.suppress(OSError, ValueError):
-                if value.startswith("/"):
-                    path = Path(value).resolve()
+                if value.startswith(("/", "~/")):
+                    path = Path(value).expanduser().resolve()
                     yield from filter(Path.is_file, path.iterdir() if path.is_dir() else [path])
         elif isinstance(value, (list, tuple)):
             yield from _named_by(value)
@@ -101,14 +120,18 @@ def _names_of(path: Path, project: Path) -> list[str]:
         return [path.parent.name]
     if path.suffix == ".py":
         return [path.stem]
-    return [path.name] if path.parent == project else [path.name, path.parent.name]
+    return [path.name, path.parent.name] if project in path.parent.parents else [path.name]
+
+
+def _source_of(path: Path) -> str:
+    with contextlib.suppress(OSError):
+        if path.suffix == ".py" and path.is_file():
+            with path.open(encoding="utf-8-sig", errors="replace") as file:
+                return file.read(_SOURCE_BYTES)
+    return ""
 
 
 def _mentions(path: Path) -> set[str]:
-    names: list[str] = []
-    with contextlib.suppress(OSError):
-        if path.suffix == ".py" and path.is_file():
-            with path.open(encoding="utf-8", errors="replace") as file:
-                text = file.read(_SOURCE_BYTES)
-            names = _IMPORT.findall(text) + _NAME_IN_STRING.findall(text)
+    text = _source_of(path)
+    names = _IMPORT.findall(text) + _NAME_IN_STRING.findall(text)
     return {*names, *re.findall(r"\w+", " ".join(names))}

@@ -1,7 +1,8 @@
-"""Whether one built image differs from another only by additional Python packages."""
+"""The Python packages that one built image adds to another, or that an interpreter has gained."""
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import posixpath
 import tarfile
@@ -42,6 +43,16 @@ def additions(store: EnvironmentStore, old: str, new: str, project: str, platfor
         return Additions(names, _modules(store, new, names))
     except (BadSpec, OSError, EOFError, tarfile.TarError, zlib.error):
         return None
+
+
+def installed_since(interpreter: Path, since: float) -> list[str]:
+    """As in `pandas-2.2.3`. An installer creates a package's metadata folder anew for each version."""
+    found = []
+    for folder in interpreter.parent.parent.glob("lib/python3*/site-packages/*.dist-info"):
+        with contextlib.suppress(OSError):
+            if folder.stat().st_mtime > since:
+                found.append(folder.stem)
+    return found
 
 
 def _other_contents(store: EnvironmentStore, digest: str, project: str, platform: str) -> object:

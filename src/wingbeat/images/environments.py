@@ -10,6 +10,7 @@ its interpreter has another version, it gets an overlay: its own SDK in front of
 from __future__ import annotations
 
 import asyncio
+import datetime as dt
 import hashlib
 import os
 from contextlib import ExitStack
@@ -21,7 +22,7 @@ import msgspec
 from flyteidl2.core.tasks_pb2 import RuntimeMetadata, TaskTemplate
 from packaging.version import InvalidVersion, Version
 
-from wingbeat.images.additions import Additions, additions
+from wingbeat.images.additions import Additions, additions, installed_since
 from wingbeat.images.builder import this_platform
 from wingbeat.images.compiler import Compiler
 from wingbeat.images.containers import Containers
@@ -163,6 +164,13 @@ class Environments:
         return await asyncio.to_thread(
             additions, self._store, before.digest, after.digest, after.project, this_platform()
         )
+
+    async def installed_since(self, image: str, since: dt.datetime) -> list[str]:
+        """The packages that have changed in the server's Python, if the image runs there. Others never change."""
+        rule = resolve(image, self._here)
+        if not (isinstance(rule, Own) or self._needs_only_sdk(rule)):
+            return []
+        return await asyncio.to_thread(installed_since, Path(self._here.interpreter), since.timestamp())
 
     def _rule(self, image: str, project: str) -> Rule:
         rule = resolve(image, self._here)

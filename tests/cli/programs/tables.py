@@ -2,9 +2,11 @@
 
 import asyncio
 import os
+import shutil
 from pathlib import Path
 
 import flyte
+import flyte.io
 
 env = flyte.TaskEnvironment("tables")
 
@@ -39,3 +41,24 @@ async def branches() -> None:
         return await step(await step(number))
 
     await asyncio.gather(branch(1), branch(2))
+
+
+@flyte.trace
+async def triple() -> int:
+    return table().write_text(str(int(table().read_text()) * 3))
+
+
+@env.task
+async def archive() -> flyte.io.File:
+    return await flyte.io.File.from_local(shutil.move(table(), "archive.txt"))
+
+
+@env.task
+async def export() -> flyte.io.File:
+    Path("export.txt").write_text("1")
+    return await flyte.io.File.from_local("export.txt")
+
+
+@env.task
+async def greet() -> None:
+    print("hello")

@@ -18,11 +18,13 @@ from wingbeat.control.edits.program import LINK, Bundle, Program
 from wingbeat.control.edits.reachable import Reachable
 from wingbeat.control.edits.syntax import Parser, Syntax, digest_of
 from wingbeat.control.edits.uses import Scan
-from wingbeat.control.edits.verdicts import Edits, Ignoring, Imports, TaskEdits, Verdict, Writes
+from wingbeat.control.edits.verdicts import Access, Edits, Ignoring, Imports, TaskAccess, TaskEdits, Verdict
 from wingbeat.control.edits.vocabulary import Reach
 
 NAMED = 3
 """Changes in one reason."""
+LOCATIONS = 8
+"""Of one task or trace."""
 
 _Skipped = frozenset[Kind]
 """The kinds of nodes that a verdict does not enter."""
@@ -90,7 +92,7 @@ class _Pair:
             self._masks[node.kind] |= 1 << position
         self._search, self._decode = cache(self._new_search), cache(self._nodes_of)
         self._reason, self._within = cache(self._find_reason), cache(self._find_within)
-        self._imports = cache(self._find_imports)
+        self._imports, self._access_in = cache(self._find_imports), cache(self._find_access)
         self._is_reordered, self._unattributed = cache(self._find_reordered), cache(self._find_unattributed)
 
     def edits(self, otherwise: Verdict, *, for_all: bool = False) -> Edits:
@@ -101,16 +103,29 @@ class _Pair:
             if all(roots):
                 before, after = self._bits(roots, _SKIPPED[Ignoring.ENVIRONMENT])
                 imports = self._imports((before | after) & self._masks[Kind.LIBRARY])
-                writes = self._writes(roots) if (before | after) & self._masks[Kind.WRITE] else Writes()
-                tasks[entry] = TaskEdits((otherwise,) if for_all else self._verdicts(roots), imports, writes)
+                access = self._task_access(roots, before | after)
+                tasks[entry] = TaskEdits((otherwise,) if for_all else self._verdicts(roots), imports, access)
         return Edits(otherwise, tasks)
 
-    def _writes(self, roots: _Roots) -> Writes:
-        def first(*skipped: Kind) -> str:
-            before, after = self._bits(roots, _SKIPPED[Ignoring.ENVIRONMENT].union(skipped))
-            return min((node.label for node in self._among(before | after, Kind.WRITE)), default="")
+    def _task_access(self, roots: _Roots, bits: int) -> TaskAccess:
+        facts = bits & (self._masks[Kind.WRITE] | self._masks[Kind.LOCATION])
 
-        return Writes(own=first(Kind.ENTRY, Kind.CALL), with_calls=first(Kind.ENTRY))
+        def access(start: _Roots, *skipped: Kind) -> Access:
+            if not facts:
+                return self._access_in(0)
+            before, after = self._bits(start, _SKIPPED[Ignoring.ENVIRONMENT].union([Kind.ENTRY, *skipped]))
+            return self._access_in((before | after) & facts)
+
+        traces = {}
+        for node in self._among(bits, Kind.TRACE) if facts else ():
+            if any(found := access([[each.function_of(node)] for each in self._graphs])):
+                traces[node.label] = found
+        return TaskAccess(own=access(roots, Kind.CALL), with_calls=access(roots), traces=traces)
+
+    def _find_access(self, bits: int) -> Access:
+        write = min((node.label for node in self._among(bits, Kind.WRITE)), default="")
+        locations = sorted((node.label for node in self._among(bits, Kind.LOCATION)), key=len)
+        return Access(write, locations[:LOCATIONS])
 
     def _verdicts(self, roots: _Roots) -> tuple[Verdict, ...]:
         verdicts = [self._verdict(roots, skipped) for skipped in _SKIPPED.values()]

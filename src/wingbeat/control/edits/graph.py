@@ -10,6 +10,7 @@ from collections.abc import Collection, Hashable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache, cached_property
 
+from wingbeat.control.edits import access
 from wingbeat.control.edits import vocabulary as known
 from wingbeat.control.edits.declarations import decorators_of
 from wingbeat.control.edits.effects import Effects
@@ -52,6 +53,7 @@ class Kind(enum.IntEnum):
     FILE = enum.auto()
     LIBRARY = enum.auto()
     WRITE = enum.auto()
+    LOCATION = enum.auto()
     TRACE = enum.auto()
     AMBIGUOUS = enum.auto()
 
@@ -214,6 +216,8 @@ class Graph:
                 reaches.setdefault(Reach.FILES, ".".join(file))
         if uses.writes:
             edges.append(self._node(Kind.WRITE, uses.writes))
+        for location in sorted(filter(None, map(access.location_in, uses.texts))):
+            edges.append(self._node(Kind.LOCATION, location))
         for module in uses.probes:
             package = module.partition(".")[0]
             if package in self._modules.named:
@@ -240,6 +244,10 @@ class Graph:
         for name in found.external:
             traits = known.traits_of(name)
             may_reach |= traits.reach is not None or name.startswith(_CONDITIONAL)
+            if location := access.location_of(name):
+                edges.append(self._node(Kind.LOCATION, location))
+            if access.is_unfamiliar(name):
+                edges.append(self._node(Kind.WRITE, name))
             if traits.library:
                 edges.append(self._node(Kind.LIBRARY, traits.library))
             elif name == "importlib.metadata.version":  # It names a distribution, whose modules are not known.

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from wingbeat.control.edits import access
 from wingbeat.control.edits import vocabulary as known
 from wingbeat.control.edits.declarations import Declarations, Meaning
 from wingbeat.control.edits.modules import Statement
@@ -110,6 +111,8 @@ class Scanner:
         if not isinstance(node.ctx, ast.Load):
             self._act(scope)
             self.scan.assigns.add(node.attr)
+        if use is _PASSED and access.is_writing(node.attr):  # As in `to_thread(path.write_text, text)`
+            scope.into.writes = node.attr
         chain = chain_of(node)
         for word in chain[1:] or [node.attr]:
             if (reach := _reach_of_attribute(word)) and not (reach is Reach.FILES and use is Use.OPENS):
@@ -195,7 +198,7 @@ class Scanner:
         if meaning.external:
             self._library_call(node, meaning.external, scope, use)
         is_bundled = meaning.is_task or (meaning.is_function and not meaning.external)
-        if not is_bundled and _writes(word, meaning.external) and not _is_select(node):
+        if not is_bundled and access.call_writes(node, word, meaning.external):
             scope.into.writes = meaning.external or word
         if word in ("query", "eval") and not (node.args and isinstance(node.args[0], ast.Constant)):
             scope.into.evaluates = True
@@ -397,18 +400,6 @@ def _reach_of_attribute(word: str) -> Reach | None:
     if word in ("subprocess_exec", "subprocess_shell"):  # Of an event loop
         return Reach.SCRIPTS
     return Reach.FILES if word in known.FILE_METHODS else None
-
-
-@lru_cache(4096)
-def _writes(word: str, name: str) -> bool:
-    return (word in known.WRITING or name in known.WRITING) and not name.startswith("sys.")
-
-
-def _is_select(call: ast.Call) -> bool:
-    match call.args:
-        case [ast.Constant(value=str() as text) | ast.JoinedStr(values=[ast.Constant(value=str() as text), *_]), *_]:
-            return _last_word(call.func) in ("execute", "sql") and text.lstrip().lower().startswith("select")
-    return False
 
 
 def _only_stores(name: str, use: Use) -> bool:

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import enum
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
+
+VARIABLES = "os.environ"
+"""Among the locations of an `Access`: whatever an environment variable names."""
 
 
 class Ignoring(enum.IntEnum):
@@ -53,20 +57,28 @@ class Imports:
     """The top-level modules that its code uses, tries to import or looks for. None if it can import any."""
 
 
-@dataclass(frozen=True)
-class Writes:
-    """A function or method with which a task, in either bundle, seems to change files or databases."""
+class Access(NamedTuple):
+    """How some code, in either bundle, may use data outside its inputs and outputs."""
 
-    own: str = ""
-    with_calls: str = ""
+    write: str = ""
+    """A function or method that may change such data."""
+    locations: Sequence[str] = ()
+    """Absolute paths, URL schemes, and libraries that reach beyond the working folder."""
+
+
+class TaskAccess(NamedTuple):
+    own: Access
+    with_calls: Access
+    traces: Mapping[str, Access]
+    """Of those that have any."""
 
 
 @dataclass(frozen=True)
 class TaskEdits:
     verdicts: tuple[Verdict, ...]
     """Indexed by `Ignoring`. The last one also stands for those that are missing."""
-    imports: Imports = Imports()
-    writes: Writes = Writes()
+    imports: Imports
+    access: TaskAccess
 
 
 @dataclass(frozen=True)
@@ -88,9 +100,9 @@ class Edits:
         task = self.tasks.get((module, name))
         return task.imports if task else Imports()
 
-    def writes_of(self, module: str, name: str) -> Writes:
+    def access_of(self, module: str, name: str) -> TaskAccess | None:
         task = self.tasks.get((module, name))
-        return task.writes if task else Writes()
+        return task.access if task else None
 
 
 def encode(edits: Edits) -> str:
@@ -98,7 +110,7 @@ def encode(edits: Edits) -> str:
     groups: dict[str, dict[str, list[str]]] = {}
     for (module, name), task in edits.tasks.items():
         libraries = None if task.imports.libraries is None else sorted(task.imports.libraries)
-        result = json.dumps([[vars(each) for each in task.verdicts], libraries, vars(task.writes)])
+        result = json.dumps([[vars(each) for each in task.verdicts], libraries, task.access])
         groups.setdefault(result, {}).setdefault(module, []).append(name)
     return json.dumps([vars(edits.otherwise), [[*json.loads(result), names] for result, names in groups.items()]])
 
@@ -106,8 +118,9 @@ def encode(edits: Edits) -> str:
 def decode(line: bytes) -> Edits:
     otherwise, groups = json.loads(line)
     tasks = {}
-    for verdicts, libraries, writes, modules in groups:
+    for verdicts, libraries, (own, with_calls, traces), modules in groups:
         imports = Imports(None if libraries is None else frozenset(libraries))
-        task = TaskEdits(tuple(Verdict(**each) for each in verdicts), imports, Writes(**writes))
+        access = TaskAccess(Access(*own), Access(*with_calls), {name: Access(*each) for name, each in traces.items()})
+        task = TaskEdits(tuple(Verdict(**each) for each in verdicts), imports, access)
         tasks.update({(module, name): task for module, names in modules.items() for name in names})
     return Edits(Verdict(**otherwise), tasks)

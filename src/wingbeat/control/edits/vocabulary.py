@@ -168,15 +168,6 @@ FILE_METHODS = Names("""
     open open_sync parse_file read_bytes read_text rename rglob samefile stat symlink_to walk*
 """)
 """How the objects of `_PURE` and `_NO_FILES` lead to files."""
-WRITING = Names("""
-    Popen bulk_* check_call check_output commit copy2 copyfile copytree create_subprocess_* create_table delete delete_*
-    drop_table dump execute executemany executescript hset insert_* move put_item put_object rmdir rmtree safe_dump
-    save* sink_* sql symlink_to to_csv to_excel to_feather to_json to_parquet to_pickle to_sql touch truncate unlink
-    update_many update_one upload* upsert* write*
-    os: remove rename replace system
-    shutil.copy subprocess flyte.storage.put*
-""")
-"""Functions and methods that usually change files or databases. They only cause warnings, so a guess will do."""
 _NO_LOADING = Names("""
     aiofiles dotenv flyte httpx matplotlib numpy pandas polars pyarrow requests scipy sklearn torch tqdm yaml
 """)

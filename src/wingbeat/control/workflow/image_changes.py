@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime as dt
 from collections import OrderedDict
 from collections.abc import Iterable
 from functools import partial
@@ -19,6 +20,8 @@ class ComparableImages(Protocol):
     """`Images` whose packages the server knows."""
 
     async def additions(self, old: str, new: str, project: str) -> Additions | None: ...
+
+    async def installed_since(self, image: str, since: dt.datetime) -> list[str]: ...
 
 
 class ImageChanges:
@@ -54,3 +57,6 @@ class ImageChanges:
             if len(self._known) > _REMEMBERED:
                 self._known.popitem(last=False)
         return self._known[key]
+
+    async def installed_since(self, image: str, since: dt.datetime) -> list[str]:
+        return await self._images.installed_since(image, since) if self._images else []

@@ -5,12 +5,14 @@ from __future__ import annotations
 import datetime as dt
 import shlex
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from wingbeat.catalog.locations import may_name_data
 from wingbeat.control.data.code import code_of
 from wingbeat.control.data.specs import Specs
+from wingbeat.control.edits.verdicts import VARIABLES, Access
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.counterparts import Match
 from wingbeat.control.workflow.recovery import Recovery
@@ -94,6 +96,24 @@ class _Parent:
     """The first reusable call of each name below it."""
 
 
+@dataclass
+class _OutsideUse:
+    """What a call may do to data outside its inputs and outputs."""
+
+    call: _Call
+    writes: bool
+    locations: Sequence[str] = ()
+    returns_data: bool = False
+
+    def may_overwrite(self, other: _OutsideUse) -> bool:
+        """Every call that returns a file writes one, so it counts only if both name the same location."""
+        if not (self.writes and other.writes):
+            return False
+        if not (self.returns_data or other.returns_data):
+            return True
+        return any(a.startswith(b) or b.startswith(a) for a in self.locations for b in other.locations)
+
+
 class Planner:
     """Makes the plan of one recovery, and stores nothing. `root` is the record that its root action would have.
 
@@ -114,7 +134,7 @@ class Planner:
         self._kept: dict[str, tuple[_Parent, _Call]] = {}
         """The first reusable call of each name."""
         self._later: dict[str, tuple[_Parent, _Call, bool]] = {}
-        """The last call of each name that runs, or follows one that does, and whether it runs."""
+        """The last call of a name that runs, follows one that does, or has a changed parent; and whether it runs."""
         self._oldest: ActionRecord | None = None
         """Of the actions that computed a reusable result."""
 
@@ -128,9 +148,11 @@ class Planner:
                 f"`{name}` runs first, so the reuse of {_listed(list(followers))} depends on equal inputs. If a task "
                 f"reads other data that `{name}` writes, add --rerun TASK"
             )
+        kept = [await self._outside_use(parent, call, runs=False) for parent, call in self._kept.values()]
         unseen = [
             *await self._edited(outside_files),
-            *await self._changed_in_place(roots[0], spec),
+            *await self._installed(),
+            *await self._changed_in_place(kept, roots[0], spec),
             *self._outside_warnings,
         ]
         running = Counter[str]()
@@ -141,12 +163,13 @@ class Planner:
             source=chain[0].run,
             reusable=tuple(Calls(name, count) for name, count in self._reusable.items()),
             run=tuple(PlannedCalls(name, count, reason, option) for (name, reason, option), count in self._run.items()),
-            notes=tuple(await self._notes(roots[0], spec)),
+            notes=(*await self._notes(roots[0], spec), *_unchecked_data(kept)),
             warnings=tuple(dict.fromkeys([*unseen, *self._warnings])),
             receipt=Receipt.of(expected, list(dict.fromkeys(unseen))).encode(),
         )
 
     async def _visit(self, parent: _Parent) -> None:
+        reusable: dict[str, _Call] = {}
         async for call in paced(await self._calls_of(parent.call)):
             decision = await self._judge(self._root, parent, call)
             if decision.reason:
@@ -154,45 +177,55 @@ class Planner:
                 await self._will_run(parent, call)
             else:
                 self._will_reuse(parent, call, decision)
+                reusable[call.old.name] = call
             if decision.reason or parent.reruns.before(call):
                 self._later[call.old.name] = (parent, call, bool(decision.reason))
-        await self._check_own_writes(parent)
+        if task := await self._if_changed(parent):
+            await self._check_own_writes(parent, task)
+            for name, call in reusable.items():  # It may now pass other inputs, or leave a call out.
+                self._later.setdefault(name, (parent, call, False))
         if parent.above:
             parent.above.reused = parent.reused | parent.above.reused
 
-    async def _check_own_writes(self, parent: _Parent) -> None:
-        """A changed parent may prepare other data for its calls. Most do not, so those calls are still reused."""
+    async def _if_changed(self, parent: _Parent) -> ActionRecord | None:
+        """Its counterpart from the time of its reusable calls, if its own code or inputs have changed since."""
         if not parent.reused:
-            return
+            return None
         oldest = min(parent.reused.values(), key=lambda call: call.origin.created_at)
         task = next(
             (each for each in parent.call.counterparts if each.id.run == oldest.origin.id.run), parent.call.origin
         )
         staleness, new = self._recovery.staleness, task if parent.above else self._root
-        if not await staleness.of_caller(self._root, task, new, end_of(task), parent.spec):
-            return
-        if word := (await staleness.writes(task, parent.spec)).own:
+        return task if await staleness.of_caller(self._root, task, new, end_of(task), parent.spec) else None
+
+    async def _check_own_writes(self, parent: _Parent, task: ActionRecord) -> None:
+        """A changed parent may prepare other data for its calls. Most do not, so those calls are still reused."""
+        if (access := await self._recovery.staleness.access(task, parent.spec)) and access.own.write:
             self._outside_warnings.append(
-                f"`{task.name}` uses `{word}`, and its code or inputs changed. If a reused task "
+                f"`{task.name}` uses `{access.own.write}`, and its code or inputs changed. If a reused task "
                 f"({_quoted(parent.reused)}) reads what it writes, add {_rerun_option(parent.reused)}"
             )
 
-    async def _changed_in_place(self, old_root: ActionRecord, spec: bytes) -> list[str]:
+    async def _changed_in_place(self, kept: list[_OutsideUse], old_root: ActionRecord, spec: bytes) -> list[str]:
         """The warning that a call which runs may not find outside data as a reused call had left it."""
-        writers = [call for parent, call in self._kept.values() if await self._writes_outside(parent, call, runs=False)]
+        if not (writers := [each for each in kept if each.writes]):
+            return []
         creators: dict[str, None] = {}
         changers = []
         for name, (parent, call, runs) in self._later.items():
-            started = time_of(call.origin)
-            before = [each.old.name for each in writers if end_of(each.origin) <= started]
+            use = await self._outside_use(parent, call, runs=runs)
+            earlier = (each for each in writers if end_of(each.call.origin) <= time_of(call.origin))
+            before = [each.call.old.name for each in earlier if use.may_overwrite(each)]
             if name in before and parent.reruns.before(call) in ("", name):  # A loop only continues.
                 before.remove(name)
-            if before and await self._writes_outside(parent, call, runs=runs):
+            if before:
                 creators.update(dict.fromkeys(before))
                 changers.append(f"a later `{name}`" if name in before else f"`{name}`")
-        if writers and (await self._recovery.staleness.writes(old_root, spec)).own:
-            creators.update(dict.fromkeys(each.old.name for each in writers))
-            changers.append(f"`{old_root.name}`")
+        if access := await self._recovery.staleness.access(old_root, spec):
+            use = _OutsideUse(_Call([old_root], old_root), bool(access.own.write), access.own.locations)
+            if before := [each.call.old.name for each in writers if use.may_overwrite(each)]:
+                creators.update(dict.fromkeys(before))
+                changers.append(f"`{old_root.name}`")
         if not changers:
             return []
         return [
@@ -200,18 +233,28 @@ class Planner:
             f"does not restore. If so, add {_rerun_option(creators)}"
         ]
 
-    async def _writes_outside(self, parent: _Parent, call: _Call, *, runs: bool) -> bool:
-        """Whether there is evidence for that. The calls below one that `runs` are judged by themselves."""
+    async def _outside_use(self, parent: _Parent, call: _Call, *, runs: bool) -> _OutsideUse:
+        """The calls below one that `runs` are judged by themselves."""
         old, staleness = call.origin, self._recovery.staleness
         if old.action_type == ActionType.CONDITION:
-            return False
+            return _OutsideUse(call, writes=False)
         _, interface = outputs_of(old, await self._specs.of(old))
-        if not interface.outputs.variables:
-            return True
-        if old.action_type == ActionType.TRACE or await self._recovery.reruns.returns_data(old):
-            return False
-        writes = await staleness.writes(old, await staleness.next_spec(call.old, parent.spec))
-        return bool(writes.own if runs else writes.with_calls)
+        returns_nothing = not interface.outputs.variables
+        if old.action_type == ActionType.TRACE:
+            of_task = await staleness.access(parent.call.origin, parent.spec)
+        else:
+            of_task = await staleness.access(old, await staleness.next_spec(call.old, parent.spec))
+        if of_task is None:
+            return _OutsideUse(call, writes=returns_nothing)
+        if old.action_type == ActionType.TRACE:
+            access = of_task.traces.get(old.name, Access())
+        else:
+            access = of_task.own if runs else of_task.with_calls
+        writes = bool(access.write or (returns_nothing and access.locations))
+        returns_data = may_name_data(interface)
+        if writes and old.phase in wire.SUCCESS_PHASES:
+            returns_data = await self._recovery.reruns.returns_data(old)
+        return _OutsideUse(call, writes, access.locations, returns_data)
 
     async def _will_run(self, parent: _Parent, call: _Call) -> None:
         old, recovery, writer = call.old, self._recovery, ""
@@ -340,6 +383,23 @@ class Planner:
             "file are reused unless you name them with --rerun"
         ]
 
+    async def _installed(self) -> list[str]:
+        """The warning about packages that have changed under a reusable result, if there are any."""
+        if self._oldest is None:
+            return []
+        images, packages = set(), set()
+        for parent, call in self._kept.values():
+            is_task = call.origin.action_type == ActionType.TASK
+            images.add(code_of(await self._specs.of(call.origin) if is_task else parent.spec).image)
+        for image in images:
+            packages.update(await self._recovery.staleness.images.installed_since(image, self._oldest.created_at))
+        if not packages:
+            return []
+        return [
+            f"the server's Python has new packages since run {self._oldest.id.run}: {_listed(sorted(packages))}. Tasks "
+            "that used another version are reused unless you name them with --rerun"
+        ]
+
     async def _notes(self, old: ActionRecord, spec: bytes) -> list[str]:
         staleness, notes = self._recovery.staleness, []
         if self._reusable and await staleness.same_inputs(old, self._root) is False:
@@ -353,6 +413,17 @@ class Planner:
                 note = f"the image of environment {name!r} only adds {_listed(list(added.packages))}"
                 notes.append(note if added.modules is None else f"{note}, which affects only tasks that mention them")
         return notes
+
+
+def _unchecked_data(kept: list[_OutsideUse]) -> list[str]:
+    """The note on reused calls whose sources nobody compares, if there are any."""
+    names = [each.call.old.name for each in kept if set(each.locations) - {VARIABLES}]
+    if not names:
+        return []
+    locations = sorted({location for each in kept for location in each.locations} - {VARIABLES})
+    return [
+        f"{_quoted(names)} may use outside data ({_listed(locations)}). If that has changed, add {_rerun_option(names)}"
+    ]
 
 
 def _rerun_option(names: Collection[str]) -> str:

@@ -103,7 +103,8 @@ class ReuseRules:
             return Decision("its result came from the cache, which this run overwrites")
         stale = await self._staleness.of_task(root, origin, call.spec, below, pickled=call.match.pickled)
         if not stale and call.writer:
-            stale = f"it follows `{call.writer}`, whose rerun may change data that it reads"
+            writer = f"an earlier `{call.writer}`" if call.writer == call.old.name else f"`{call.writer}`"
+            stale = f"it follows {writer}, whose rerun may change data that it reads"
         stale = stale or call.moved
         if stale:
             # A task with answers runs even if its reuse is requested. Each of its conditions is then judged by itself.

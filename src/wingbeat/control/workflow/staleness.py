@@ -24,7 +24,7 @@ from wingbeat.control.data.code import (
 from wingbeat.control.data.input_digests import InputDigests, exact
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.tasks import current_specs
-from wingbeat.control.edits.verdicts import Ignoring, Verdict, Writes
+from wingbeat.control.edits.verdicts import Ignoring, TaskAccess, Verdict
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.image_changes import ComparableImages, ImageChanges
 from wingbeat.control.workflow.next_specs import is_deployed_separately, next_spec
@@ -198,10 +198,10 @@ class Staleness:
         """Returns when the code of an earlier task has been compared with `spec`."""
         await self._code.verdict(await self._spec_of(origin), spec)
 
-    async def writes(self, task: ActionRecord, spec: bytes) -> Writes:
-        """Of an earlier task, or of its new `spec`."""
+    async def access(self, task: ActionRecord, spec: bytes) -> TaskAccess | None:
+        """Of an earlier task, or of its new `spec`. None if its code was not analysed."""
         new = code_of(spec)
-        return (await self._code.edits(code_of(await self._specs.of(task)), new)).writes_of(*new.entry)
+        return (await self._code.edits(code_of(await self._specs.of(task)), new)).access_of(*new.entry)
 
     async def _ignoring(
         self, root: ActionRecord, old_spec: bytes, spec: bytes, environments: Iterable[str] = ()

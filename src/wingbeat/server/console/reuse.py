@@ -63,6 +63,9 @@ async def recovery_report(db: Database, query: ActionQuery, masks: RunMasks | No
             differences.append(f"ran {plural(more, 'call')} of `{name}`: {why(name)}")
         elif (more := reused[name] - reusable) > 0:
             differences.append(f"reused {plural(more, 'call')} of `{name}`")
+        fewer = reusable + running - reused[name] - ran[name] - hits[name]
+        if fewer > 0 and root.phase == ActionPhase.SUCCEEDED and not hits:  # A hit has no calls below it.
+            differences.append(f"left out {plural(fewer, 'call')} of `{name}`; any earlier outside effects remain")
     mask = await masks.of(root.id.run_id) if masks else NO_MASK
     return RecoveryReport(
         source=source,

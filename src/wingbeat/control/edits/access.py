@@ -1,0 +1,92 @@
+"""Whether code may use data outside its inputs, outputs and working folder. This only causes warnings.
+
+A library that no list has may write anywhere. The listed ones write only through `_WRITING`.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from functools import lru_cache
+
+from wingbeat.control.edits.verdicts import VARIABLES
+from wingbeat.control.edits.vocabulary import Names, traits_of
+
+_LOCAL = Names("""
+    __main__ argparse array ast binascii builtins bz2 cmath codecs configparser copy difflib email fnmatch gc getpass
+    glob graphlib gzip hmac html importlib inspect io ipaddress locale logging lzma mimetypes multiprocessing numbers
+    pickle platform queue shlex signal stat sys tarfile timeit tomllib traceback urllib.error weakref xml zipfile zlib
+    os: chdir fdopen listdir name path scandir stat walk
+    shutil: copy* disk_usage make_archive move rmtree unpack_archive which
+    PIL aiofiles attr attrs bs4 catboost click cloudpickle cv2 dateutil dill dotenv flax flyte jax jinja2 joblib keras
+    lightgbm loguru lxml matplotlib more_itertools msgspec networkx nltk numba numpy openpyxl optax orjson pandas
+    pandera plotly polars pyarrow pydantic pydantic_settings pytz regex rich scipy seaborn sentence_transformers skimage
+    sklearn spacy statsmodels structlog sympy tabulate tenacity tensorflow tiktoken tokenizers toml torch torchvision
+    tqdm transformers typer typing_extensions xarray xgboost yaml
+    anthropic google.genai litellm ollama openai
+""")
+"""They use no other data than the files that they are given."""
+_CLIENTS = Names("""
+    aiohttp aiosqlite datasets duckdb httpx psycopg psycopg2 pymysql requests sqlalchemy sqlite3 urllib.request
+    flyte.storage os.path.expanduser pandas.read_sql* pathlib.Path.home polars.read_database*
+""")
+_VARIABLES = Names("os.environ os.getenv")
+_WRITING = Names("""
+    FileHandler bulk_* callproc commit copy2 copy_expert copy_from copyfile* copytree create_all create_table delete
+    delete_* drop_all dump exec_driver_sql execute execute_* executemany executescript extractall hardlink_to imwrite
+    insert_* make_archive makedirs memmap mkdir move patch post push_to_hub put request rmdir rmtree safe_dump save*
+    send sink_* sql symlink_to to_csv to_excel to_feather to_hdf to_json to_netcdf to_orc to_parquet to_pickle to_sql
+    to_table to_zarr tofile touch truncate unlink unpack_archive upload* upsert* urlretrieve write*
+    shutil.copy sqlalchemy.orm flyte.storage.put*
+""")
+_WRITE_MODE = re.compile(r"[bt]?(?:[wax]|r[bt]?\+)[bt+]*(?::\w+)?")
+_QUERY = re.compile(r"\s*(?:select|with)\b(?!.*\b(?:create|delete|drop|into|update)\b)", re.IGNORECASE | re.DOTALL)
+_LOCATION = re.compile(r"[a-z][a-z0-9+]{1,20}://|(?:~|/[\w.-]{1,40})/[\w./-]{1,100}|/(?:data|mnt|scratch|shared)\b")
+
+
+@lru_cache(maxsize=1 << 16)
+def is_unfamiliar(name: str) -> bool:
+    """`name` is a dotted name outside the bundle, here and below."""
+    return traits_of(name).reach is not None and name not in _LOCAL and name not in _CLIENTS
+
+
+@lru_cache(maxsize=1 << 16)
+def location_of(name: str) -> str:
+    """The library through which it may reach outside data, or empty."""
+    if name in _VARIABLES:
+        return VARIABLES
+    return name.partition(".")[0] if name in _CLIENTS or is_unfamiliar(name) else ""
+
+
+def location_in(text: str) -> str:
+    """The absolute path that a string begins with. Of a URL only the scheme, because it may hold a password."""
+    found = _LOCATION.match(text)
+    return found[0] if found else ""
+
+
+@lru_cache(maxsize=4096)
+def is_writing(word: str, name: str = "") -> bool:
+    """`word` is the name of a function or method without its module."""
+    return (word in _WRITING or name in _WRITING) and not name.startswith(("sys.", "tqdm."))
+
+
+def call_writes(call: ast.Call, word: str, name: str) -> bool:
+    if word in ("open", "ZipFile"):
+        modes = [*call.args[:2], *(each.value for each in call.keywords if each.arg == "mode")]
+        return any(_WRITE_MODE.fullmatch(_text_of(each)) for each in modes)
+    if word in ("rename", "replace"):  # Those of strings, dates and frames take other arguments than a path's.
+        return len(call.args) == 1 and not call.keywords and not isinstance(call.args[0], ast.Dict) and not name
+    if name in ("urllib.request.urlopen", "urllib.request.Request"):
+        return len(call.args) > 1 or any(each.arg in ("data", "method") for each in call.keywords)
+    if word in ("execute", "sql") or name == "duckdb.query":
+        return not (call.args and _QUERY.match(_text_of(call.args[0])))
+    return is_writing(word, name)
+
+
+def _text_of(node: ast.expr) -> str:
+    match node:
+        case ast.Constant(value=str() as text):
+            return text
+        case ast.JoinedStr(values=parts):
+            return " ".join(map(_text_of, parts))
+    return ""
