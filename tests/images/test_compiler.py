@@ -4,17 +4,24 @@ from __future__ import annotations
 
 import datetime as dt
 import errno
+import io
 import os
+import re
+import shlex
 import subprocess
 import sys
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
 from images_support import until
 
 from wingbeat.images import compiler as module
-from wingbeat.images.builder import clone_tree
+from wingbeat.images.builder import Builder, clone_tree
 from wingbeat.images.compiler import Compiler
+from wingbeat.images.inherited import for_tools
+from wingbeat.images.recipe import PipPackages, Recipe
+from wingbeat.images.running import Log
 from wingbeat.images.store import Environment, EnvironmentStore
 
 MINOR = "{}.{}".format(*sys.version_info)
@@ -97,11 +104,11 @@ def test_what_a_task_imports_is_compiled_first(store, monkeypatch):
     sources |= {"nest/shell.py": "", "../first.py": ""} | {f"m{n}.py": "" for n in range(5)}
     made, order, real = make(store, "a", SOURCES | sources), [], module._Job._compile
 
-    def record(job, source):
+    def record(job, source, worker):
         if not order:
             python(store, made, "import nest.tests.deep.eggs")
         order.append(Path(source.source).stem)
-        return real(job, source)
+        return real(job, source, worker)
 
     monkeypatch.setattr(module._Job, "_compile", record)
     compile_all(store, made)
@@ -121,6 +128,48 @@ def test_on_a_busy_machine_only_imported_modules_are_compiled(store, monkeypatch
     monkeypatch.setattr(module, "machine_is_busy", is_busy)
     compile_all(store, made)
     assert polls[:4] == [[], ["wren"], ["wren"], ["wren"]] and len(compiled(store, made)) == 3
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
+def test_only_what_no_task_has_imported_is_compiled_at_low_priority(store, monkeypatch):
+    made, priorities, real = make(store, "a"), {}, module._Job._compile
+
+    def record(job, source, worker):
+        python(store, made, "import nest")
+        code = real(job, source, worker)
+        priorities[Path(source.source).stem] = os.getpriority(os.PRIO_PROCESS, worker._process.pid)
+        return code
+
+    monkeypatch.setattr(module._Job, "_compile", record)
+    compile_all(store, made)
+    assert (priorities["__init__"], priorities["eggs"]) == (os.nice(0), min(19, os.nice(0) + module.NICE))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("layers", [(), (PipPackages(packages=("tabulate",)),)], ids=["base", "layer"])
+def test_the_first_task_of_a_new_store_compiles_nothing_of_the_sdk(store, layers):
+    builder = Builder(store, Log(io.StringIO(), []), environ=for_tools(os.environ, ()), secrets={})
+    built = builder.build(Recipe(python=MINOR, sdk=version("flyte"), layers=layers), None)
+    command = [built.interpreter, "-B", "-v", "-c", "import flyte.io, flyte.remote, flyte._bin.runtime"]
+    loaded = re.findall(r"code object from .*/site-packages/(flyte.*)", subprocess.getoutput(shlex.join(command)))
+    assert loaded and [path for path in loaded if path.endswith(".py")] == []
+
+
+def test_a_second_request_does_not_take_the_compilers_reads_for_imports(store, monkeypatch):
+    made, compiler, jobs, real = make(store, "a"), Compiler(store), [], module._Job._compile
+
+    def record(job, source, worker):
+        if not jobs:
+            compiler.forget(made)
+            compiler.request(made)
+        jobs.append(job)
+        return real(job, source, worker)
+
+    monkeypatch.setattr(module._Job, "_compile", record)
+    compiler.request(made)
+    compiler.wait()
+    assert len(compiled(store, made)) == 3 and len(set(jobs)) == 1
 
 
 def test_for_tasks_on_other_hosts_a_busy_machine_delays_nothing(store, monkeypatch):
@@ -159,8 +208,8 @@ def test_no_link_of_an_image_is_followed(store, tmp_path):
 def test_an_environment_can_be_replaced_while_it_is_compiled(store, monkeypatch):
     first, real, replaced = make(store, "a"), module._Job._compile, []
 
-    def replace(job, source):
-        code = real(job, source)
+    def replace(job, source, worker):
+        code = real(job, source, worker)
         assert store.remove(first.digest)
         replaced.append(make(store, "a", {"wren.py": "SONG = 'chirp'"}))
         return code

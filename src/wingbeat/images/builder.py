@@ -27,6 +27,7 @@ from wingbeat.images.packages import CONDA
 from wingbeat.images.pythons import Python, choose, installation
 from wingbeat.images.recipe import AnyLayer, Recipe, base_digest, digest_of, layer_digest
 from wingbeat.images.running import Log
+from wingbeat.images.sdk_bytecode import SdkCompilation
 from wingbeat.images.site import Site, sdk_version
 from wingbeat.images.steps import Steps
 from wingbeat.images.store import LOCKFILE, OWN_FILES, Environment, EnvironmentStore, Stage
@@ -85,6 +86,7 @@ class _Plan(msgspec.Struct, frozen=True):
     steps: Steps
     pins: Path
     """A folder for the constraints of one node at a time."""
+    sdk: SdkCompilation
 
 
 class _Attempt(msgspec.Struct, frozen=True):
@@ -176,13 +178,15 @@ class Builder:
         )
         tools.refresh = force
         steps = Steps(tools, scratch, self._hidden, pass_env=self._pass_env, provided=self._provided)
+        sdk = SdkCompilation(python, self._log, sandboxed=isolation is not None)
         try:
-            return self._ready(_Plan(nodes, recipe, python, context, tools, steps, pins), len(nodes) - 1)
+            return self._ready(_Plan(nodes, recipe, python, context, tools, steps, pins, sdk), len(nodes) - 1)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise DiskFull from error
             raise
         finally:
+            sdk.cancel()
             remove_tree(scratch)
             remove_tree(pins)
 
@@ -223,6 +227,8 @@ class Builder:
         node, begin = plan.nodes[index], time.monotonic()
         site, parent = self._begin(plan, index, stage)
         files = self._store.files(self._project if parent else "")
+        if parent:
+            plan.sdk.start(self._store.directory(plan.nodes[0].digest), files)
         if node.runs_commands:
             bytecode.link_stored(site.directory, files)
         try:
@@ -264,6 +270,9 @@ class Builder:
         lockfile.write(site.directory / LOCKFILE, locked, mode=0o400, sync=False)
         if node is plan.nodes[-1]:
             self._store.save_lockfile(node.digest, locked)
+            if not parent:
+                plan.sdk.start(site.directory, files)
+            plan.sdk.wait()
         # Intermediate environments get theirs if they are ever used.
         if node is plan.nodes[-1] and (missing := bytecode.link_stored(site.directory, files)):
             self._log.say(f"{len(missing):,} modules will be compiled in the background")

@@ -1,6 +1,6 @@
 """The bytecode of an environment's modules. Tasks cannot store it, so the file store has it, once for each source file.
 
-Only the compiler (compiler.py) adds to the store. What an image's own code compiles is dropped.
+Only the workers of compiler.py add to the store. What an image's own code compiles is dropped.
 """
 
 from __future__ import annotations
@@ -62,18 +62,36 @@ def link_stored(directory: Path, files: FileStore, check: Callable[[], None] = l
         if not _make_cache(cache):
             continue
         present = set(os.listdir(cache))
-        modules = []
-        for entry in sources:
-            if (name := entry.name[:-3] + suffix) not in present:
-                info = entry.stat(follow_symlinks=False)
-                stamp = struct.pack("<II", int(info.st_mtime) & 0xFFFFFFFF, info.st_size & 0xFFFFFFFF)
-                stored = f"{files.bytecode}/{name_of(folder + name, identity(info))}"
-                source = f"{directory}/{folder}{entry.name}"
-                modules.append(Module(source, f"{cache}/{name}", stored, stamp, info.st_mtime_ns))
+        absent = (entry for entry in sources if entry.name[:-3] + suffix not in present)
+        modules = [_module(directory, folder, x.name, suffix, x.stat(follow_symlinks=False), files) for x in absent]
         if modules:
             with writable(cache):
                 missing += [module for module in modules if not _link(module.stored, module)]
     return missing
+
+
+def uncompiled(directory: Path, place: str, files: FileStore) -> Module | None:
+    """The module at that place of an environment, if there is one and the store lacks its bytecode."""
+    try:
+        info = os.lstat(f"{directory}/{place}")
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    if not stat.S_ISREG(info.st_mode) or not (library := _LIBRARY.match(place)):
+        return None
+    folder, name = os.path.split(place)
+    module = _module(directory, f"{folder}/", name, f".cpython-3{library[1]}.pyc", info, files)
+    return None if os.access(module.stored, os.F_OK) else module
+
+
+def _module(directory: Path, folder: str, source: str, suffix: str, info: os.stat_result, files: FileStore) -> Module:
+    name = source[:-3] + suffix
+    return Module(
+        source=f"{directory}/{folder}{source}",
+        cached=f"{directory}/{folder}__pycache__/{name}",
+        stored=f"{files.bytecode}/{name_of(folder + name, identity(info))}",
+        stamp=struct.pack("<II", int(info.st_mtime) & 0xFFFFFFFF, info.st_size & 0xFFFFFFFF),
+        source_mtime_ns=info.st_mtime_ns,
+    )
 
 
 def _make_cache(cache: str) -> bool:
@@ -128,6 +146,12 @@ def _staged(beside: str, content: bytes, module: Module) -> Iterator[Path]:
         yield part
     finally:
         part.unlink(missing_ok=True)
+
+
+def store(module: Module, magic: bytes, code: bytes) -> None:
+    """For an environment that has yet to link it."""
+    with _staged(module.stored, magic + bytes(4) + module.stamp + code, module) as part:
+        part.replace(module.stored)
 
 
 def save(module: Module, magic: bytes, code: bytes, check: Callable[[], None]) -> None:

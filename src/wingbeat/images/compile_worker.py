@@ -20,7 +20,8 @@ _CPU_SECONDS = 60
 def main() -> None:
     """A request is a file name and a source, each after its length. The response is the magic number and the code,
     after their length, which is 0 for a source that does not compile."""
-    os.nice(NICE)
+    if "--urgent" not in sys.argv:
+        os.nice(NICE)
     if sys.platform == "linux":
         resource.setrlimit(resource.RLIMIT_AS, (_MEMORY, _MEMORY))
     requests, responses = sys.stdin.buffer, sys.stdout.buffer

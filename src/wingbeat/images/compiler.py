@@ -1,9 +1,10 @@
-"""Compiles the modules of environments in the background, at low priority, so that no build or task waits for it.
+"""Compiles the modules of environments in the background, so that no task waits for it.
 
 Python opens a source only if it has no bytecode. When a task opens one, the modules that it imports are compiled first,
 from the last backwards, so that the task and the compiler share the work. Then come those that the task had to compile
-itself, for the next run. All others wait until the machine has idle cores: a low priority does not keep the compiler
-from slowing a task that shares its physical core or its disk.
+itself, for the next run. Both have normal priority, or a busy machine would compile them again for every task. All
+others wait until the machine has idle cores: their low priority does not keep the compiler from slowing a task that
+shares its physical core or its disk.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ log = structlog.get_logger("wingbeat.images")
 
 AT_ONCE = 4
 """Environments whose imports are watched. Others wait."""
-_MAX_SOURCE = 16 << 20
+MAX_SOURCE = 16 << 20
 _MAX_SCANNED = 1 << 16
 _MAX_CODE = 256 << 20
 _MAX_CRASHES = 5
@@ -84,7 +85,12 @@ class Compiler:
                     self._thread = None
                     break
                 if self._waiting and len(jobs) < AT_ONCE:
-                    jobs.insert(0, _Job(self._store, self._waiting.pop()))
+                    environment = self._waiting.pop()
+                    # Two jobs would take each other's reads for imports.
+                    if running := next((job for job in jobs if job.is_for(environment)), None):
+                        running.rescan()
+                    else:
+                        jobs.insert(0, _Job(self._store, environment))
             job = next((job for job in jobs if job.is_urgent()), None)
             if job is None and not self._waiting and self._wait_for_idle and machine_is_busy():
                 time.sleep(_POLL_SECONDS)
@@ -127,14 +133,22 @@ class _Job:
         """Sources that a task has opened."""
         self._own_reads: set[str] = set()
         self._opened: OpenedFiles | None = None
-        self._worker: subprocess.Popen[bytes] | None = None
-        self._crashes = 0
+        version, sandboxed = environment.python_version, environment.sandboxed
+        self._workers = {urgent: Worker(version, sandboxed=sandboxed, urgent=urgent) for urgent in (True, False)}
         self._compiled = 0
         self._begin = time.monotonic()
 
     def exists(self) -> bool:
         found = self._store.get(self.environment.digest)
         return found is not None and found.created_at == self.environment.created_at
+
+    def is_for(self, environment: Environment) -> bool:
+        return (environment.digest, environment.created_at) == (self.environment.digest, self.environment.created_at)
+
+    def rescan(self) -> None:
+        """Have the next step look for modules without bytecode again."""
+        self._stop_watching()
+        self._own_reads.clear()
 
     def is_urgent(self) -> bool:
         if self._opened is None:
@@ -160,16 +174,17 @@ class _Job:
     def _read(self, path: str) -> bytes:
         self._check()
         with open(path, "rb") as file:
-            return file.read(_MAX_SOURCE + 1)
+            return file.read(MAX_SOURCE + 1)
 
     def step(self) -> bool:
         """Returns whether there is more to do."""
         if self._handle is None:
             return self._start()
         urgent = self._ahead or self._behind
+        worker = self._workers[bool(urgent)]
         module = self._pending.pop(urgent.popitem()[0]) if urgent else self._pending.popitem()[1]
         self._check()
-        if not bytecode.link(module) and (code := self._compile(module)):
+        if not bytecode.link(module) and (code := self._compile(module, worker)):
             bytecode.save(module, code[:4], code[4:], self._check)
             self._compiled += 1
         os.utime(self._handle)  # Its size has changed; see sizes.py.
@@ -189,6 +204,8 @@ class _Job:
         self._opened = OpenedFiles({os.path.dirname(module.source) for module in missing})
         missing.sort(key=lambda x: ("/tests/" in x.source.removeprefix(str(self._directory)), x.source.count("/")))
         self._pending = {module.source: module for module in reversed(missing)}
+        self._ahead = {path: None for path in self._ahead if path in self._pending}
+        self._behind = {path: None for path in self._behind if path in self._pending}
         return bool(missing)
 
     def _check(self) -> None:
@@ -197,53 +214,74 @@ class _Job:
         if not os.path.samestat(os.fstat(self._handle), self._directory.stat()):
             raise FileNotFoundError(self._directory)
 
-    def _compile(self, module: bytecode.Module) -> bytes:
-        """Empty if it does not compile."""
-        if len(source := self._read(module.source)) > _MAX_SOURCE:
-            return b""
-        worker = self._worker = self._worker or _start_worker(self.environment)
-        assert worker.stdin is not None and worker.stdout is not None
-        name = os.fsencode(module.source.removeprefix(f"{self._directory}/"))
-        with contextlib.suppress(BrokenPipeError):
-            worker.stdin.write(LENGTH.pack(len(name)) + name + LENGTH.pack(len(source)) + source)
-            worker.stdin.flush()
-            header = worker.stdout.read(LENGTH.size)
-            length = LENGTH.unpack(header)[0] if len(header) == LENGTH.size else _MAX_CODE
-            if length < _MAX_CODE and len(code := worker.stdout.read(length)) == length:
-                return code
-        self._stop_worker()
-        self._crashes += 1
-        if self._crashes == _MAX_CRASHES:
-            raise OSError(f"the compiler keeps exiting, last with code {worker.returncode} on {module.source}")
-        return b""
-
-    def _stop_worker(self) -> None:
-        if self._worker is not None:
-            with contextlib.suppress(BrokenPipeError), self._worker:
-                self._worker.kill()
-            self._worker.wait()
-            self._worker = None
+    def _compile(self, module: bytecode.Module, worker: Worker) -> bytes:
+        return worker.compile(module.source.removeprefix(f"{self._directory}/"), self._read(module.source))
 
     def close(self) -> None:
-        self._stop_worker()
+        for worker in self._workers.values():
+            worker.close()
+        self._stop_watching()
+
+    def _stop_watching(self) -> None:
         if self._opened is not None:
             self._opened.close()
         if self._handle is not None:
             os.close(self._handle)
+        self._opened = self._handle = None
 
 
-def _start_worker(environment: Environment) -> subprocess.Popen[bytes]:
+class Worker:
+    """Compiles sources in a process of compile_worker.py, which it starts when needed and replaces after a crash.
+    Unless it is `urgent`, the process has low priority. One thread uses it at a time."""
+
+    def __init__(self, python_version: str, *, sandboxed: bool, urgent: bool) -> None:
+        self._start = partial(_start_worker, python_version, sandboxed=sandboxed, urgent=urgent)
+        self._process: subprocess.Popen[bytes] | None = None
+        self._crashes = 0
+
+    def compile(self, place: str, source: bytes) -> bytes:
+        """The magic number and the code. Empty if it does not compile."""
+        if len(source) > MAX_SOURCE:
+            return b""
+        process = self._process = self._process or self._start()
+        assert process.stdin is not None and process.stdout is not None
+        name = os.fsencode(place)
+        with contextlib.suppress(BrokenPipeError):
+            process.stdin.write(LENGTH.pack(len(name)) + name + LENGTH.pack(len(source)) + source)
+            process.stdin.flush()
+            header = process.stdout.read(LENGTH.size)
+            length = LENGTH.unpack(header)[0] if len(header) == LENGTH.size else _MAX_CODE
+            if length < _MAX_CODE and len(code := process.stdout.read(length)) == length:
+                return code
+        self.close()
+        self._crashes += 1
+        if self._crashes == _MAX_CRASHES:
+            raise OSError(f"the compiler keeps exiting, last with code {process.returncode} on {place}")
+        return b""
+
+    def close(self) -> None:
+        if self._process is not None:
+            with contextlib.suppress(BrokenPipeError), self._process:
+                self._process.kill()
+            self._process.wait()
+            self._process = None
+
+
+def _start_worker(python_version: str, *, sandboxed: bool, urgent: bool) -> subprocess.Popen[bytes]:
     """Not on the environment's own interpreter, which an image can replace."""
-    minor = pythons.Python("", environment.python_version).minor
+    minor = pythons.Python("", python_version).minor
     if (python := pythons.find(minor)) is None:
         raise OSError(f"Python {minor} is not installed")
     argv = [python.path, "-I", "-S", "-B", "-W", "ignore", "-c", Path(compile_worker.__file__).read_text()]
+    if urgent:
+        argv.append("--urgent")
     env = for_interpreter()
-    if environment.sandboxed and not sandbox.works():
+    if sandboxed and not sandbox.works():
         libraries = [Path(path) for path in env.get("LD_LIBRARY_PATH", "").split(":") if path.startswith("/")]
         argv = [*sandbox.minimal([*pythons.installation(python.path), *libraries]), *argv]
     pipe, nothing = subprocess.PIPE, subprocess.DEVNULL
     worker = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=nothing, env=env, cwd="/", start_new_session=True)
-    with contextlib.suppress(OSError):  # Where Linux schedules by session, the priority of a process is not enough.
-        Path(f"/proc/{worker.pid}/autogroup").write_text(str(NICE))
+    if not urgent:  # Where Linux schedules by session, the priority of a process is not enough.
+        with contextlib.suppress(OSError):
+            Path(f"/proc/{worker.pid}/autogroup").write_text(str(NICE))
     return worker
