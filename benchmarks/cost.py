@@ -76,12 +76,13 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
         for costs, programs in sides[:: -1 if number % 2 else 1]:
             costs.append(per_task(programs, count))
         forks.append(bare_fork(count // 2))
-    parts = [("CPU, all processes", "<= 0.5"), ("CPU, server process", "<= 0.5"), ("CPU, zygotes", "")]
+    # The limit in bare forks only guards against a slowdown.
+    parts = [("CPU, all processes", "<= 0.5", "<= 12"), ("CPU, server process", "<= 0.5", ""), ("CPU, zygotes", "", "")]
     rows = []
-    for index, (what, target) in enumerate(parts):
+    for index, (what, target, in_forks) in enumerate(parts):
         values = [cost[index] for cost in ours]
         rows.append(Row(what, "ms/task", values, [cost[index] for cost in theirs], RELEASED, target))
-        rows.append(Row("  in bare forks", "ms/task", values, forks, "a bare fork"))
+        rows.append(Row("  in bare forks", "ms/task", values, forks, "a bare fork", in_forks))
     server = [[cost.server for cost in costs] for costs in (ours, leanest)]
     rows.append(Row("CPU, server process", "ms/task", server[0], server[1], LEANEST, "<= 1"))
     return rows, [estimate("this version", ours), estimate(RELEASED, theirs)]

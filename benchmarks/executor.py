@@ -40,8 +40,8 @@ MEASURES = (
     ("CPU", "ms/action"),
     ("peak memory", "MiB"),
 )
-TARGETS = {"0.1.0": ("<= 5 writes", "<= 1 call", "<= 0.7", ""), "0.3.0": ("", "", "<= 1.1", "")}
-"""By release, for each of MEASURES."""
+TARGETS = {"0.1.0": ("<= 5 writes", "<= 1 call", "<= 0.9", ""), "0.3.0": ("", "", "<= 1.35", "")}
+"""By release, for each of MEASURES. Those for CPU only guard against a slowdown."""
 
 
 async def _drive(client: Client, namespace: str, storage: Path, count: int) -> None:

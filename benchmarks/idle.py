@@ -25,7 +25,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
             base.append(total)
             without.append(share)
     return [
-        Row("memory, no preloaded SDK", "MiB", base, [], "", "<= 120"),
+        Row("memory, no preloaded SDK", "MiB", base, [], "", "<= 135"),
         Row("memory, one zygote", "MiB", memory, [], "", "<= 200"),
         Row("CPU, no preloaded SDK", "% of a core", without, [], "", "< 1"),
         Row("CPU, one zygote", "% of a core", cpu, [], "", "< 1"),

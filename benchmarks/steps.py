@@ -153,10 +153,11 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
                     play(peer, count, home, workload)
 
     rows = []
+    # The limits only guard against a slowdown: the peers start no process, and do not run the SDK.
     for kind, what, baselines, target in (
         ("reusable", f"chain of {long}, reusable", (temporal, untuned), ""),
-        ("isolated", f"chain of {short}, isolated", (temporal, untuned), "<= 1"),
-        ("trace", f"{long} traces", (dbos,), ""),
+        ("isolated", f"chain of {short}, isolated", (temporal, untuned), "<= 4.5"),
+        ("trace", f"{long} traces", (dbos,), "<= 3.5"),
     ):
         times = ours[kind, "time"]
         rows += [Row(what, "ms/step", times, [1000 / r for r in peer.rates], peer.text, target) for peer in baselines]

@@ -93,7 +93,8 @@ def measure(
             scenarios.waiting(it, SHAPES["many"], ())
         cost, what = costs["submit"], f"submit, {waiting_runs:,} waiting runs"
         rows.append(Row(what, "ms of CPU/item", [cost.cpu]))
-        rows.append(Row("  peak memory", "MiB", [cost.memory], target="<= 1024 MiB"))
+        limit = 300 + waiting_runs * 25 // 1024  # Only a guard: each waiting run stays in memory, with about 20 KiB.
+        rows.append(Row("  peak memory", "MiB", [cost.memory], target=f"<= {limit} MiB"))
         rows.append(Row("  longest API stall", "ms", [cost.stall], target=STALL))
         rows.append(Row("  longest step of the event loop", "ms of CPU", [cost.step]))
     return rows, [f"load average at the end: {os.getloadavg()[0]:.1f}; stalls need an idle machine"]
