@@ -1,21 +1,66 @@
-"""Runs tasks and apps as local processes: launches, zygotes and resource limits."""
+"""Runs tasks and apps as local processes: launches, zygotes and resource limits.
+
+Its names are imported on first use, because commands need only `system.host` and must start quickly.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.machine import zygote as zygote
-from wingbeat.machine.budget import BudgetSettings as BudgetSettings
-from wingbeat.machine.local import LocalMachine as LocalMachine
-from wingbeat.machine.protocol import APP_TOKEN as APP_TOKEN
-from wingbeat.machine.protocol import SCRIPT as SCRIPT
-from wingbeat.machine.protocol import SECRETS_FOLDER as SECRETS_FOLDER
-from wingbeat.machine.protocol import SHARED as SHARED
-from wingbeat.machine.protocol import LaunchError as LaunchError
-from wingbeat.machine.protocol import LaunchSpec as LaunchSpec
-from wingbeat.machine.protocol import Machine as Machine
-from wingbeat.machine.protocol import Mount as Mount
-from wingbeat.machine.protocol import ProcessState as ProcessState
-from wingbeat.machine.protocol import ProcessStatus as ProcessStatus
-from wingbeat.machine.protocol import impossible as impossible
-from wingbeat.machine.system.processes import DATA_VARIABLE as DATA_VARIABLE
-from wingbeat.machine.system.processes import TOKEN_VARIABLE as TOKEN_VARIABLE
+
+if TYPE_CHECKING:
+    from wingbeat.machine import zygote as zygote
+    from wingbeat.machine.budget import BudgetSettings as BudgetSettings
+    from wingbeat.machine.local import LocalMachine as LocalMachine
+    from wingbeat.machine.protocol import APP_TOKEN as APP_TOKEN
+    from wingbeat.machine.protocol import SCRIPT as SCRIPT
+    from wingbeat.machine.protocol import SECRETS_FOLDER as SECRETS_FOLDER
+    from wingbeat.machine.protocol import SHARED as SHARED
+    from wingbeat.machine.protocol import LaunchError as LaunchError
+    from wingbeat.machine.protocol import LaunchSpec as LaunchSpec
+    from wingbeat.machine.protocol import Machine as Machine
+    from wingbeat.machine.protocol import Mount as Mount
+    from wingbeat.machine.protocol import ProcessState as ProcessState
+    from wingbeat.machine.protocol import ProcessStatus as ProcessStatus
+    from wingbeat.machine.protocol import impossible as impossible
+    from wingbeat.machine.system.processes import DATA_VARIABLE as DATA_VARIABLE
+    from wingbeat.machine.system.processes import TOKEN_VARIABLE as TOKEN_VARIABLE
+
+_SOURCES = {
+    "BudgetSettings": ".budget",
+    "LocalMachine": ".local",
+    "APP_TOKEN": ".protocol",
+    "SCRIPT": ".protocol",
+    "SECRETS_FOLDER": ".protocol",
+    "SHARED": ".protocol",
+    "LaunchError": ".protocol",
+    "LaunchSpec": ".protocol",
+    "Machine": ".protocol",
+    "Mount": ".protocol",
+    "ProcessState": ".protocol",
+    "ProcessStatus": ".protocol",
+    "impossible": ".protocol",
+    "DATA_VARIABLE": ".system.processes",
+    "TOKEN_VARIABLE": ".system.processes",
+}
+_SUBMODULES = ("budget", "forkserver", "launch", "local", "pool", "protocol", "sandbox", "system", "zygote")
 
 forward_attributes(__name__)
+_former_name = globals()["__getattr__"]
+
+
+def _attribute(name: str) -> object:
+    if name in _SOURCES:
+        return getattr(import_module(_SOURCES[name], __name__), name)
+    if name in _SUBMODULES:
+        return import_module(f".{name}", __name__)
+    if name == "__all__":
+        return [*_SOURCES, *_SUBMODULES]
+    return _former_name(name)
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *_SOURCES, *_SUBMODULES})
+
+
+globals()["__getattr__"] = _attribute

@@ -10,6 +10,7 @@ import inspect
 import os
 import sys
 import tarfile
+from collections.abc import Callable
 from typing import Any
 
 from . import internals, lazy_clients
@@ -21,7 +22,7 @@ def install() -> set[str]:
     """Apply those that fit, and return their names in the table of internals."""
     compile_expressions()
     warn_of_nothing_usual()
-    patches = {
+    patches: dict[str, Callable[[], object]] = {
         "plain HTTP without TLS set-up": skip_unused_tls,
         "service clients on first use": lazy_clients.defer_service_clients,
         "controller thread on first use": lazy_clients.defer_controller,
@@ -36,7 +37,7 @@ def install() -> set[str]:
     return fitting
 
 
-def skip_unused_tls() -> bool:
+def skip_unused_tls(applies_to: Callable[[str], bool] = lambda url: url.startswith("http://")) -> bool:
     """Plain http needs no root certificates and no session for logins, and loading both for two clients is most of
     what a trivial action costs. Only sessions that the SDK itself calls insecure, to an http:// address, go without."""
     session: Any = importlib.import_module("flyte.remote._client.auth._session")
@@ -50,7 +51,7 @@ def skip_unused_tls() -> bool:
     @functools.wraps(resolve)
     async def resolve_tls(endpoint: str, **kwargs: Any) -> Any:
         # The first thing each new session does, in the task that goes on to build the two clients.
-        plain.set(bool(kwargs.get("insecure")) and str(endpoint).startswith("http://"))
+        plain.set(bool(kwargs.get("insecure")) and applies_to(str(endpoint)))
         return await resolve(endpoint, **kwargs)
 
     session._resolve_tls_ca_cert = resolve_tls

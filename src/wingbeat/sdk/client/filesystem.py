@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import functools
 import os
 import secrets
@@ -18,6 +19,7 @@ from fsspec.asyn import AsyncFileSystem
 from fsspec.spec import AbstractBufferedFile
 from google.protobuf.wrappers_pb2 import StringValue
 
+from .. import internals
 from .protocol import DIRECTORY, LIST, SCHEME, STAT
 
 _DOWNLOADS = 8
@@ -42,6 +44,21 @@ def _entry(path: str, size: float) -> dict[str, Any]:
     return {"name": path, "size": max(int(size), 0), "type": "directory" if size == DIRECTORY else "file"}
 
 
+def _client_for(url: str) -> Any:
+    """A plain session may have no root certificates, but its server's bucket can need them."""
+    session = get_client().session_config
+    if url.startswith("https:") and session.insecure and not internals.problem("client without TLS set-up"):
+        return _client_with_certificates()
+    return session.http_client
+
+
+@functools.cache
+def _client_with_certificates() -> Any:
+    from flyte.remote._client.auth._session import _build_pyqwest_client
+
+    return contextvars.Context().run(_build_pyqwest_client, None)  # The current context may be a plain session's.
+
+
 async def _content(path: str, start: int | None = None, end: int | None = None) -> AsyncIterator[bytes]:
     found = await _call(STAT, path)
     if found["size"] == DIRECTORY:
@@ -49,7 +66,7 @@ async def _content(path: str, start: int | None = None, end: int | None = None) 
     start, end, _ = slice(start, end).indices(int(found["size"]))
     if start >= end:
         return
-    http = get_client().session_config.http_client
+    http = _client_for(found["url"])
     async with http.stream("GET", found["url"], headers={"range": f"bytes={start}-{end - 1}"}) as response:
         if response.status != 206:
             reason = bytes(await anext(response.content, b"")).decode(errors="replace")[:500]

@@ -19,6 +19,11 @@ LOGIN = (
     "def flyte.remote._client.auth._client_config:RemoteClientConfigStore(http_client)",
     *_session("endpoint", "insecure", "insecure_skip_verify", "http_client", "auth_kwargs"),
 )
+PLAIN_HTTP = (
+    "async flyte.remote._client.auth._session:_resolve_tls_ca_cert(endpoint,insecure)",
+    "def flyte.remote._client.auth._session:_supports_system_certs()!",
+    "def flyte.remote._client.auth._session:get_async_session",
+)
 
 FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
     "client data frame type": (
@@ -31,7 +36,7 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
     ),
     "client reading through the server": (
         (
-            *_session("http_client"),
+            *_session("http_client", "insecure"),
             f"def {_SESSION}.connect_kwargs",
             "async connectrpc.client:ConnectClient.execute_unary(request,method)",
         ),
@@ -104,6 +109,21 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
             "def flyte._code_bundle.bundle:hash_file(file_path)!",
         ),
         "uploads may be very slow, and show no progress",
+    ),
+    "client bundling speed": (
+        (
+            "def flyte._code_bundle._utils:_file_is_in_directory(file,directory)!",
+            "def flyte._code_bundle._utils:list_imported_modules_as_files",
+        ),
+        "runs are submitted more slowly",
+    ),
+    "client without Sentry": (
+        ("def flyte._sentry:count(key,value,tags)!", "def flyte._sentry:init()!"),
+        "runs are submitted more slowly",
+    ),
+    "client without TLS set-up": (
+        (*PLAIN_HTTP, "def flyte.remote._client.auth._session:_build_pyqwest_client(tls_ca_cert)"),
+        "runs are submitted more slowly",
     ),
     "client directory uploads": (
         (

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable
 
 from .. import internals, queues
+from . import speedups
 from .deferred import after_import
 
 
@@ -19,6 +20,8 @@ def register() -> None:
     register_shared()
     if "task" in internals.installed():
         return  # A task gets plain paths, and its storage is already set up.
+    for feature, (module, install) in speedups.PATCHES.items():
+        _speed_up(module, feature, install)
     if os.name == "posix":  # Elsewhere, no path is a server's storage folder.
         _apply("client storage folder", "downloads from the storage folder may be read-only", _installer("..storage"))
     _patch("client data frame reading", _installer(".frames"))
@@ -63,6 +66,18 @@ def _patch_after_import(module: str, feature: str, install: Callable[[], str | N
     if (mark := f"{feature}, deferred") not in internals.installed():
         internals.installed().add(mark)
         after_import(module, lambda: _patch(feature, install))
+
+
+def _speed_up(module: str, feature: str, install: Callable[[], None]) -> None:
+    """Without a warning if it does not fit, because only time is lost."""
+
+    def install_if_fitting() -> None:
+        if not internals.problem(feature):
+            install()
+
+    if feature not in internals.installed():
+        internals.installed().add(feature)
+        after_import(module, install_if_fitting)
 
 
 def _apply(feature: str, without: str, install: Callable[[], str | None]) -> None:
