@@ -26,6 +26,7 @@ ONE_LINE = "\u202e\x9b3Jmarker"
 SHOWS_USERS_TEXT = {
     # The commands run in this order. Each case has its arguments, and a text that it must print.
     "run": [("--name hostile hostile.py main", "marker")],
+    "dev": [("hostile.py main", "marker")],
     "watch": [("hostile", "marker")],
     "why": [("hostile", "marker"), ("hostile -o json", "marker"), ("{codes}", "")],
     "runs": [("", "ValueError"), ("-o json", "marker")],
@@ -72,7 +73,7 @@ ONLY_THE_OPERATORS_TEXT = {
     *("install", "serve", "controller", "manifests", "preflight", "handback"),
     *("projects", "projects manifests", "projects policy"),
 }
-ON_A_TERMINAL = ("run", "watch", "apps logs")
+ON_A_TERMINAL = ("run", "dev", "watch", "apps logs")
 """These stream, and ask whether they have a terminal."""
 
 OUR_COLOURS = re.compile(r"\x1b\[(?:(?:[012]|3[1-6]|90);?)+m")
@@ -108,6 +109,9 @@ def server(either_server):
 
 def on_a_terminal(server, words: list[str]) -> tuple[int, str]:
     with Terminal(["wingbeat", *words], server.env, server.programs, columns=200) as terminal:
+        if words[0] == "dev":
+            terminal.until(lambda text: "Waiting for a save" in text)
+            terminal.type("q")
         return terminal.wait(), terminal.written.decode().replace("\r\n", "\n")
 
 
@@ -135,7 +139,7 @@ def test_no_command_passes_on_terminal_codes(server, tmp_path):
             assert code in (0, 1, 2) and "Usage:" not in written, (words, written)
             assert expected in written and written.strip(), (words, written)
             theirs = OUR_COLOURS.sub("", written)
-            if command in ("run", "watch"):
+            if command in ("run", "dev", "watch"):
                 theirs = OUR_REDRAWING.sub("", theirs)
             if found := CONTROLS.search(theirs):
                 passed_on[f"{command} {arguments}"] = found[0]

@@ -1,6 +1,7 @@
 """Runs the `sh` blocks of the README and of the tutorial, backup and project settings pages against a real server.
 
 A `text` block must appear in the output of the command before it. A command that fails says so in a comment.
+`wingbeat dev` stays in a terminal of its own, and the output of a `sed` is the round that it starts there.
 """
 
 import json
@@ -19,6 +20,7 @@ from typing import Any
 import pytest
 from tests.docs.pictures import take_pictures, take_terminal_picture
 from tests.support.commands import run_command
+from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
 ROOT = Path(__file__).parents[2]
@@ -34,6 +36,7 @@ class Reader:
     def __init__(self, home: Path, port: int, apps_port: int) -> None:
         self.home, self.cwd, self.port, self.apps_port = home, home / "checkout", port, apps_port
         shutil.copytree(ROOT / "examples", self.cwd / "examples", ignore=shutil.ignore_patterns(".*", "__pycache__"))
+        self.dev: Terminal | None = None
         self.env = {
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             "HOME": str(home),
@@ -63,6 +66,16 @@ class Reader:
                 self.unfinished_at_kill = [each for each in self.statuses("third") if "endTime" not in each]
             case [*_, ">", _]:
                 words = ["bash", "-c", command]
+            case ["wingbeat", "dev", *_]:
+                self.dev = Terminal(words, self.env, self.cwd, columns=200)
+                return self.round(1)
+            case ["sed", *_] if self.dev:
+                with self.dev:
+                    assert run_command(words, env=self.env, cwd=self.cwd).returncode == 0
+                    output = self.round(2)
+                    self.dev.type("q")
+                    assert self.dev.wait() == 0
+                return output
             case ["cd", folder]:
                 self.cwd /= folder
                 return ""
@@ -72,6 +85,10 @@ class Reader:
         done = run_command(words, env=self.env, cwd=self.cwd, merge_output=True, timeout=300)
         assert done.returncode == command.endswith("# exits with 1"), f"{command}\n{done.stdout}"
         return done.stdout
+
+    def round(self, number: int) -> str:
+        text = self.dev.until(lambda text: text.count("Waiting for a save") == number, 300)
+        return text[text.index(f"Round {number}:") :]
 
     def statuses(self, run: str) -> list[dict[str, Any]]:
         return [action["status"] for action in self.actions(run)]
@@ -90,6 +107,8 @@ class Reader:
 def reader(tmp_path: Path, unused_tcp_port_factory: Callable[[], int], starts_processes) -> Iterator[Reader]:
     reader = Reader(tmp_path, unused_tcp_port_factory(), unused_tcp_port_factory())
     yield reader
+    if reader.dev:
+        reader.dev.process.kill()
     run_command(["wingbeat", "stop"], env=reader.env, cwd=tmp_path)
 
 

@@ -118,6 +118,11 @@ def read_key(file: Path, origin: str) -> str:
     return key
 
 
+def searched_files() -> list[Path]:
+    """The configuration files that exist, and the usual places of new ones."""
+    return [*_candidates(), SHADOWING_CONFIG, PROJECT_CONFIG, Path(os.path.expanduser("~"), PROJECT_CONFIG)]  # noqa: PTH111
+
+
 def _candidates() -> Iterator[Path]:
     """In the SDK's order. A file that a variable names counts even if it is missing."""
     yield from filter(os.path.exists, (SHADOWING_CONFIG, PROJECT_CONFIG))

@@ -22,6 +22,7 @@ _SECTIONS = {
     },
     "Runs and apps": {
         "run": "Run a task, and follow it to its result.",
+        "dev": "Run a task, and after each save rerun the affected steps.",
         "watch": "Follow a run, with the output of all its tasks.",
         "runs": "List runs.",
         "why": "Explain why a run failed, or what it is waiting for.",

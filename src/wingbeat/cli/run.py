@@ -35,7 +35,7 @@ _NOT_REPEATED = ("name", "follow")
 """Options that the command to continue leaves out."""
 
 
-class _RunCommand(click.Command):
+class RunCommand(click.Command):
     """Parses the options of `flyte run` too. They are not in `params`, so that `--help` needs no SDK."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
@@ -53,7 +53,7 @@ class _RunCommand(click.Command):
         return super().parse_args(ctx, args)
 
 
-@click.command(cls=_RunCommand, params=list(recovery_options()), context_settings={"allow_interspersed_args": False})
+@click.command(cls=RunCommand, params=list(recovery_options()), context_settings={"allow_interspersed_args": False})
 @click.argument("arguments", metavar="FILE TASK [INPUTS]", nargs=-1, required=True)
 @run_options
 @json_option
@@ -84,12 +84,12 @@ def run(
     with session.detachable():
         only_asks = arguments[-1] == "--help" or (len(arguments) == 1 and arguments[0] != "hello")
         serverless = (values["local"] and not values["tracked"]) or (only_asks and arguments[0] != "deployed-task")
-        connection = None if serverless else _connect(values)
+        connection = None if serverless else connect(values)
         if connection:
             connection.check()
             connection.server.unset_other_login()
-        printer = _plan_printer(connection, values, dry_run=dry_run) if labels else None
-        result = _launch(session, connection, labels, values, arguments, printer)
+        printer = plan_printer(connection, values, dry_run=dry_run) if labels else None
+        result = launch(session, connection, labels, values, arguments, printer)
         plan, problem = (printer.as_json(), printer.problem) if printer else (None, "")
         if isinstance(result, launcher.Draft):
             if plan is None:
@@ -97,27 +97,39 @@ def run(
             session.finish(plan, success=True)
         if isinstance(result, launcher.Submitted):
             connection = connection or Connection(values)  # The last input was the text `--help`.
-            own = [*connection.options, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
-            if (result.project, result.domain) != (connection.project, connection.domain):  # --run-project
-                connection = Connection({**values, "project": result.project, "domain": result.domain})
-                connection.options += ["--project", result.project, "--domain", result.domain]
+            started, own = started_run(connection, result, values), own_arguments(connection, values, arguments)
             if problem:
                 echo(f"Warning: the run has started without a plan: {problem}", err=True)
-            started = Run(connection, result.name)
             link = result.debug_url if values["debug"] else None
             session.end(started, session.follow(started, own=own, link=link), own, plan)
         if isinstance(result, launcher.Failed) and not result.local:
-            message = f"the run was not started: {result.error}"
-            if connection and connection.project in message:
-                message = connection.server.with_scope_origin(message)
-            raise CliError(message, "")
+            raise not_started(connection, result)
         if result:
             _end_local(session, result)
         if "--help" not in arguments:
             raise CliError("name a task to run", command("wingbeat", "run", *arguments, "--help"), EXIT_USAGE)
 
 
-def _connect(values: Mapping[str, Any]) -> Connection:
+def started_run(connection: Connection, result: launcher.Submitted, values: Mapping[str, Any]) -> Run:
+    if (result.project, result.domain) != (connection.project, connection.domain):  # --run-project
+        connection = Connection({**values, "project": result.project, "domain": result.domain})
+        connection.options += ["--project", result.project, "--domain", result.domain]
+    return Run(connection, result.name)
+
+
+def own_arguments(connection: Connection, values: Mapping[str, Any], arguments: Sequence[str]) -> list[str]:
+    """What the command to continue the run repeats."""
+    return [*connection.options, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
+
+
+def not_started(connection: Connection | None, result: launcher.Failed) -> CliError:
+    message = f"the run was not started: {result.error}"
+    if connection and connection.project in message:
+        message = connection.server.with_scope_origin(message)
+    return CliError(message, "")
+
+
+def connect(values: Mapping[str, Any]) -> Connection:
     """Starts the data folder's server only if nothing names a server."""
     target = find_target(chosen_values(dict(values)), follow_flyte=True)
     folder, own = target.folder, {name: values[name] for name in ("config", "data_dir")}
@@ -138,7 +150,7 @@ def _connect(values: Mapping[str, Any]) -> Connection:
     return Connection(values)
 
 
-def _plan_printer(connection: Connection | None, values: Mapping[str, Any], *, dry_run: bool) -> PlanPrinter | None:
+def plan_printer(connection: Connection | None, values: Mapping[str, Any], *, dry_run: bool) -> PlanPrinter | None:
     """Without a connection the command probably prints help, but `--help` can also be the value of an input."""
     if problem := unmet(launcher.REVIEW_NEEDS):
         message = f"the installed SDK does not allow a plan: {problem}"
@@ -151,7 +163,7 @@ def _plan_printer(connection: Connection | None, values: Mapping[str, Any], *, d
     return PlanPrinter(connection or Connection(values), dry_run=dry_run)
 
 
-def _launch(
+def launch(
     session: Session,
     connection: Connection | None,
     labels: Mapping[str, str],

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from . import launcher, links, queues, unpickling
+from . import launcher, links, queues, resident, unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
-from .client.internals import LOGIN
+from .client.internals import LOGIN, PLAIN_HTTP
 from .masking import NEEDS as MASKING_NEEDS
 from .modules import ERROR_CONVERTERS, LOADERS, PROGRAMS
 from .needs import installed as installed
@@ -105,6 +105,7 @@ FEATURES = {
         "`flyte.init_passthrough()` cannot reach the server",
     ),
     "wingbeat run": Feature(launcher.NEEDS, "the command refuses to submit; `flyte run` and `wingbeat watch` work"),
+    "wingbeat dev": Feature(resident.NEEDS, "the command refuses to start; `wingbeat run --recover` works"),
     "single sign-on in wingbeat commands": Feature(LOGIN, "`wingbeat` commands need an API key"),
     links.FEATURE: Feature(links.NEEDS, "links such as `run.url` in tasks and apps have the server's internal address"),
     "debugger": Feature(
@@ -127,14 +128,7 @@ FEATURES = {
     ),
     "task preloading": Feature(_loaders("a0"), "every task imports its libraries itself"),
     "app preloading": Feature(_loaders("fserve"), "every app replica imports its libraries itself"),
-    "plain HTTP without TLS set-up": Feature(
-        (
-            "async flyte.remote._client.auth._session:_resolve_tls_ca_cert(endpoint,insecure)",
-            "def flyte.remote._client.auth._session:_supports_system_certs()!",
-            "def flyte.remote._client.auth._session:get_async_session",
-        ),
-        "tasks start more slowly",
-    ),
+    "plain HTTP without TLS set-up": Feature(PLAIN_HTTP, "tasks start more slowly"),
     "service clients on first use": Feature(
         ("def flyte.remote._client.controlplane:ClientSet(session_cfg)!",), "tasks start more slowly"
     ),

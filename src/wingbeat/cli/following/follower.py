@@ -59,6 +59,8 @@ class Follower:
     def __init__(self, run: Run, view: View) -> None:
         self._run, self._view = run, view
         self.tree = Tree()
+        self.known_warnings: Sequence[str] = ()
+        """Those that the user has just read, and that are left out."""
         self._cursor, self._wait, self._more = "", 0.0, False
         self._readers: dict[Log, LogReader] = {}
         self._live: dict[Log, None] = {}
@@ -138,7 +140,7 @@ class Follower:
             answer = self._run.connection.flyte("signal", "condition", self._run.name, node.id)
             warnings.append((node.action["created"], f"waiting for a signal; answer with: {answer}"))
         for at, text in warnings:
-            if (node.id, at, text) not in self._warned:
+            if (node.id, at, text) not in self._warned and text not in self.known_warnings:
                 self._warned.add((node.id, at, text))
                 self._warnings[node.calls] += 1
                 limit = SHOWN_WARNINGS if node.calls.total > 1 else float("inf")

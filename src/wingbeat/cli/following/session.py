@@ -84,6 +84,7 @@ class Session:
             self._followed, self._is_build, self._view = run, is_build, (view := _view())
             follower = Follower(run, view)
             try:
+                self._on_follow(run, follower)
                 view.say(safe(f"{self._title} {run.name}: {run.url}"))
                 follower.step()
                 if own:
@@ -97,6 +98,9 @@ class Session:
                 view.close()
             self._followed = None
             return outcome
+
+    def _on_follow(self, run: Run, follower: Follower) -> None:
+        """For subclasses: called before anything of a run or image build is shown."""
 
     def end(self, run: Run, outcome: Outcome, own: Sequence[str] = (), plan: dict[str, Any] | None = None) -> NoReturn:
         for paragraph in [ending.reuse(run), [ending.headline(run, outcome)], *ending.details(run, outcome, own)]:

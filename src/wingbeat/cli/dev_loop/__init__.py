@@ -1,0 +1,1 @@
+"""The parts of `wingbeat dev`. `loop.py` decides when to run, and forks a process that executes `round.py`."""

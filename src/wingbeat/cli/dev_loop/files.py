@@ -1,0 +1,164 @@
+"""Which files differ from those that the last round used."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import hashlib
+import os
+import re
+import select
+import stat
+import time
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import watchfiles
+
+HASHED_BYTES = 16 << 20
+"""A larger file counts as changed whenever it is written."""
+CLOCK_SECONDS = 2.0
+"""The coarsest timestamps of file systems."""
+POLL_SECONDS = 1.0
+"""For what sends no notification, such as a save on another host of a network file system."""
+QUIET_MS = 20
+"""The writes of one save are closer together than this."""
+
+
+class FileVersion(NamedTuple):
+    digest: str
+    """Empty for a file that is missing or unreadable."""
+    stamp: tuple[int, ...] | None = None
+    """While the file has this stamp, it has this digest. None if the file was too new to be sure."""
+
+
+def version_of(path: Path, known: FileVersion | None = None) -> FileVersion:
+    try:
+        status = path.stat()
+        stamp = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        if known and known.stamp == stamp:
+            return known
+        if status.st_size > HASHED_BYTES or not stat.S_ISREG(status.st_mode):
+            return FileVersion(str(stamp), stamp)
+        is_settled = time.time() - status.st_ctime > CLOCK_SECONDS
+        return FileVersion(hashlib.sha256(path.read_bytes()).hexdigest(), stamp if is_settled else None)
+    except OSError:
+        return FileVersion("")
+
+
+class WatchedFiles:
+    """The files of the last bundle, and the modules that were loaded since, by absolute path.
+
+    Each version is taken before the round reads the file, so no save is lost. Only contents decide what has changed;
+    notifications merely say when to compare."""
+
+    def __init__(self, main: Path) -> None:
+        self._main = main
+        self._used = {main: version_of(main)}
+        self._seen: dict[Path, FileVersion] = {}
+        self._loaded = {main}
+        self._neighbors: set[Path] = set()
+
+    def begin_round(self) -> None:
+        self.accept(list(self._used))
+        self._loaded = {self._main}
+        self._neighbors = self._python_files()
+
+    def loaded(self, path: Path, version: FileVersion) -> None:
+        self._loaded.add(path)
+        self._used[path] = version
+
+    def bundled(self, versions: dict[Path, FileVersion]) -> None:
+        loaded = self._loaded & self._used.keys() & {self._main, *versions}
+        self._used = versions | {path: self._used[path] for path in loaded}
+
+    def accept(self, paths: Iterable[Path]) -> None:
+        """Their present contents no longer count as a change."""
+        self._used.update({path: self._current(path) for path in paths})
+
+    def changed(self) -> list[Path]:
+        return [path for path, used in self._used.items() if self._current(path).digest != used.digest]
+
+    def new_modules(self) -> list[Path]:
+        """Python files that have appeared since the round began, and that an import in watched code names."""
+        return [path for path in sorted(self._python_files() - self._neighbors) if self.is_code(path)]
+
+    def end_round(self) -> None:
+        """The round may have led to further folders, whose files are not new."""
+        known = {path.parent for path in self._neighbors}
+        self._neighbors |= {path for path in self._python_files() if path.parent not in known}
+
+    def is_code(self, path: Path) -> bool:
+        """Whether it is a module of the workflow. Any other file could be a task's output."""
+        if path in self._loaded or path.suffix != ".py":
+            return path in self._loaded
+        return (path.parent.name if path.stem == "__init__" else path.stem) in self._imported_names()
+
+    def wait(self, descriptors: Sequence[int]) -> None:
+        """Until something happens in a watched folder or a descriptor is readable, for POLL_SECONDS at most.
+
+        Folders are watched, because many editors replace the file. The watcher's thread ends with the call, because
+        this process forks."""
+        folders = {each.parent for path in self._used for each in (path, Path(os.path.realpath(path)))}
+        try:
+            changes = watchfiles.watch(
+                *filter(os.path.isdir, folders),
+                watch_filter=None,
+                debounce=10 * QUIET_MS,
+                step=QUIET_MS,
+                stop_event=_Wakeup(descriptors, self._has_unseen_change),
+                rust_timeout=int(POLL_SECONDS * 1000),
+                yield_on_timeout=True,
+                recursive=False,
+            )
+            with contextlib.closing(changes):
+                next(changes, None)
+        except (OSError, RuntimeError, UnicodeError):  # For example, the system's limit on watches is reached.
+            select.select(descriptors, [], [], POLL_SECONDS / 4)
+
+    def _has_unseen_change(self) -> bool:
+        seen = self._seen.copy()
+        return any(self._current(path).digest != seen.get(path, used).digest for path, used in self._used.items())
+
+    def _current(self, path: Path) -> FileVersion:
+        self._seen[path] = version_of(path, self._seen.get(path) or self._used.get(path))
+        return self._seen[path]
+
+    def _python_files(self) -> set[Path]:
+        """Beside the watched modules, and in the folders there that could be packages."""
+        found: set[Path] = set()
+        imported = self._imported_names()
+        for folder in {Path.cwd(), *(path.parent for path in self._used if path.suffix == ".py")}:
+            _, subfolders, names = next(os.walk(folder), ("", [], []))
+            found.update(folder / name for name in names if name.endswith(".py"))
+            for package in imported.intersection(subfolders):
+                found.update((folder / package).glob("*.py"))
+        return found
+
+    def _imported_names(self) -> set[str]:
+        modules = (path for path in self._used if path.suffix == ".py")
+        return {name for path in modules for name in _names_in_imports(path, self._current(path).digest)}
+
+
+@functools.lru_cache(maxsize=10_000)
+def _names_in_imports(module: Path, digest: str) -> frozenset[str]:
+    """By the text, because the module may have a syntax error. `digest` is the cache's key."""
+    try:
+        text = module.read_text(encoding="utf-8-sig", errors="replace")
+    except OSError:
+        return frozenset()
+    statements = re.findall(r"(?m)^[ \t]*(?:from \S+ )?import (?:\([^)]*|.*)", text)
+    return frozenset(re.findall(r"\w+", " ".join(statements)))
+
+
+class _Wakeup:
+    """An event that watchfiles polls. Its first poll also finds a save from just before the watch began."""
+
+    def __init__(self, descriptors: Sequence[int], has_changed: Callable[[], bool]) -> None:
+        self._descriptors, self._has_changed = descriptors, has_changed
+        self._is_first = True
+
+    def is_set(self) -> bool:
+        is_first, self._is_first = self._is_first, False
+        return bool(select.select(self._descriptors, [], [], 0)[0]) or (is_first and self._has_changed())

@@ -1,0 +1,67 @@
+"""Single keys from the terminal."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import signal
+import termios
+import tty
+from typing import Any
+
+STDIN = 0
+_ESCAPE_SEQUENCE = re.compile(rb"\x1b(\[[0-?]*[ -/]*[@-~]|O?.)?", re.DOTALL)
+
+
+class Keyboard:
+    """The terminal's settings differ from the user's only between `listen` and `release`, and only while this process
+    is in the foreground. At other times, a round can prompt for a login or stop in a debugger."""
+
+    def __init__(self) -> None:
+        self.is_present = os.isatty(STDIN)
+        self._saved: list[Any] | None = None
+
+    def listen(self) -> bool:
+        """Whether keys can be read now. A background job that touched the terminal would be stopped."""
+        if self._saved is None and self.is_present and not _in_background():
+            with contextlib.suppress(termios.error):
+                self._saved = termios.tcgetattr(STDIN)
+                tty.setcbreak(STDIN, termios.TCSANOW)
+        return self._saved is not None
+
+    def release(self) -> None:
+        if self._saved is not None:
+            with contextlib.suppress(termios.error):  # The terminal is gone.
+                termios.tcsetattr(STDIN, termios.TCSANOW, self._saved)
+            self._saved = None
+
+    def suspend(self, number: int, frame: object) -> None:
+        """The handler of Ctrl-Z."""
+        self.release()
+        signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGTSTP)
+        signal.signal(signal.SIGTSTP, self.suspend)
+
+    def read(self) -> str:
+        """The keys that have been pressed, with Enter as `r` and the end of input as `q`. Text with other characters
+        gives none: a command that was pasted into the wrong window must not abort a run."""
+        if self._saved is None:
+            return ""
+        try:
+            typed = os.read(STDIN, 4096)
+        except OSError:
+            return "q"
+        if typed in (b"", b"\x04"):
+            return "q"
+        if typed in (b"\n", b"\r"):
+            return "r"
+        keys = _ESCAPE_SEQUENCE.sub(b"", typed).decode(errors="replace").strip().lower()
+        return keys if set(keys) <= set("rfaq") else ""
+
+
+def _in_background() -> bool:
+    try:
+        return os.tcgetpgrp(STDIN) != os.getpgrp()
+    except OSError:  # It is not the controlling terminal, so there is no job control.
+        return False

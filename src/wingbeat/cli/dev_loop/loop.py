@@ -1,0 +1,266 @@
+"""When `wingbeat dev` starts a round, and which run that round recovers."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from multiprocessing.connection import Connection as Channel
+from pathlib import Path
+from typing import NamedTuple
+
+from wingbeat.cli.dev_loop.files import POLL_SECONDS, WatchedFiles
+from wingbeat.cli.dev_loop.keyboard import STDIN, Keyboard
+from wingbeat.cli.dev_loop.process import Began, Bundled, Ended, Exited, Following, Loaded, Order, RoundProcess
+from wingbeat.cli.dev_loop.restart import Handover, Surroundings
+from wingbeat.cli.dev_loop.round import RoundSession, Workflow
+from wingbeat.cli.terminal import echo, style, verbatim
+from wingbeat.text import safe
+
+SETTLE_SECONDS = 0.3
+"""For an editor to fill a file that it has emptied or moved away, and for our own output to reach a log file."""
+INSTALL_SECONDS = 1.0
+"""An installer has finished when the packages have not changed for this long."""
+SHOWN_FILES = 3
+_SHOW_CURSOR = "\x1b[?25h"
+
+
+class _Trigger(NamedTuple):
+    reason: str
+    afresh: bool = False
+
+
+_KEYS = {"r": _Trigger("again"), "f": _Trigger("everything afresh", afresh=True)}
+
+
+class _Quit(Exception):
+    def __init__(self, code: int) -> None:
+        self.code = code
+
+
+class DevLoop:
+    """Runs one round at a time, and aborts a run only for the key `a`.
+
+    It never loads the user's code or connects to the server, so every fork starts from the same state. Signals only
+    take effect in `_wait`, so nothing interrupts the cleanup of the terminal and of the rounds' processes."""
+
+    def __init__(self, workflow: Workflow, keyboard: Keyboard, *, manual: bool) -> None:
+        self._workflow, self._keyboard, self._manual = workflow, keyboard, manual
+        self._source = workflow.values["recover"] or ""
+        """The run that the next round recovers, if any."""
+        self._afresh = False
+        """Stays set until a run has started with it."""
+        self._rounds = 0
+        self._trigger: _Trigger | None = _Trigger(" ".join(workflow.arguments[:2]))
+        if handover := Handover.receive():
+            self._rounds, self._source, self._afresh = handover
+            self._trigger = _Trigger("restarted")
+        self._files = WatchedFiles(workflow.file)
+        self._surroundings = Surroundings.find(workflow.values)
+        self._process: RoundProcess | None = None
+        """The current round, or between rounds the next one."""
+        self._exiting: list[RoundProcess] = []
+        self._signals, self._signal_writer = os.pipe()
+
+    def run(self) -> int:
+        """Until the user quits. Returns the exit code."""
+        self._handle_signals()
+        try:
+            while True:
+                trigger, self._trigger = self._trigger, None
+                assert trigger
+                if trigger.afresh:
+                    self._source, self._afresh = "", True
+                self._restart_if_outdated()
+                ended = self._play(trigger.reason)
+                self._idle(ended)
+        except _Quit as request:
+            return request.code
+        finally:
+            self._clean_up()
+
+    def _play(self, reason: str) -> Ended:
+        self._keyboard.release()
+        self._rounds += 1
+        if self._rounds > 1:
+            echo()
+        echo(style(safe(f"Round {self._rounds}: {reason}"), bold=True, fg="cyan"))
+        self._files.begin_round()
+        source = self._source
+        ended = None
+        if self._process and not self._afresh:
+            self._process.send(Order.START)
+            ended = self._attend(self._process, is_replaceable=True)
+        while ended is None:
+            ended = self._attend(self._fork(early=False), is_replaceable=False)
+        if ended.keeps_source:
+            self._source = source
+        self._let_go()
+        self._files.end_round()
+        return ended
+
+    def _attend(self, process: RoundProcess, *, is_replaceable: bool) -> Ended | None:
+        """Until the round ends. None if it gave up its head start."""
+        is_following = has_announced = False
+        while True:
+            match process.receive():
+                case Began():
+                    is_replaceable = False
+                case Loaded(path, version):
+                    self._files.loaded(path, version)
+                case Bundled(versions):
+                    self._files.bundled(versions)
+                case Following(run, is_build):
+                    is_following = True
+                    if not is_build:
+                        self._source, self._afresh = run, False
+                case Ended() as ended:
+                    return ended
+                case Exited(code):
+                    if is_replaceable:
+                        return None
+                    _show_cursor()
+                    how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+                    echo(f"The process of this round {how}.", err=True)
+                    return Ended()
+                case None:
+                    for key in self._wait(process, takes_keys=is_following):
+                        if key == "a":
+                            process.send(Order.ABORT)
+                    if is_following and not has_announced:
+                        has_announced = self._announce_next_round(process)
+
+    def _announce_next_round(self, process: RoundProcess) -> bool:
+        if self._trigger or (not self._manual and any(map(self._files.is_code, self._files.changed()))):
+            advice = " Press a to abort it." if self._keyboard.is_present else ""
+            process.send(f"The next round starts when this run has ended.{advice}")
+            return True
+        return False
+
+    def _idle(self, ended: Ended) -> None:
+        """Until there is a trigger."""
+        outputs = []
+        if not self._manual:
+            outputs = [path for path in self._files.changed() if not self._files.is_code(path)]
+            self._files.accept(outputs)
+            self._trigger = self._trigger or self._find_change(ended)
+        if self._trigger:
+            return
+        self._keyboard.listen()
+        if outputs:
+            echo(safe(f"Not rerunning for {_names(outputs)}: changed during the run, perhaps by a task."))
+        waiting = "Waiting for a key." if self._manual else "Waiting for a save."
+        keys = " r: run again, f: run all afresh, a: abort, q: quit" if self._keyboard.is_present else ""
+        echo(style(waiting + keys, dim=True))
+        self._fork(early=True)
+        if outputs:
+            time.sleep(SETTLE_SECONDS)
+            self._files.accept(outputs)
+        while not self._trigger:
+            self._wait(None, takes_keys=True)
+            if not self._manual:
+                self._trigger = self._trigger or self._find_change(ended)
+
+    def _find_change(self, ended: Ended) -> _Trigger | None:
+        if self._surroundings.now() != self._surroundings:
+            return _Trigger("the configuration or packages were rewritten")
+        changed = self._files.changed()
+        if any(map(_is_blank, changed)):
+            time.sleep(SETTLE_SECONDS)
+            changed = self._files.changed()
+        if changed:
+            return _Trigger(f"{_names(changed)} changed")
+        if not ended.succeeded and (added := self._files.new_modules()):
+            return _Trigger(f"{_names(added)} added")
+        return None
+
+    def _wait(self, process: RoundProcess | None, *, takes_keys: bool) -> str:
+        """For a message of `process`, or without one for a save. Returns the keys that were pressed. Raises _Quit."""
+        descriptors = [self._signals]
+        if takes_keys and self._keyboard.listen():
+            descriptors.append(STDIN)
+        if process:
+            select.select([*descriptors, process.fileno()], [], [], POLL_SECONDS)
+        else:
+            self._files.wait(descriptors)
+        self._exiting = [each for each in self._exiting if not each.has_exited()]
+        readable = select.select(descriptors, [], [], 0)[0]
+        if self._signals in readable and (number := os.read(self._signals, 1)[0]) != signal.SIGTSTP:
+            raise _Quit(128 + number)
+        keys = self._keyboard.read() if STDIN in readable else ""
+        for key in keys:
+            if key == "q":
+                raise _Quit(0)
+            if key in _KEYS and self._trigger != _KEYS["f"]:
+                self._trigger = _KEYS[key]
+        return keys
+
+    def _restart_if_outdated(self) -> None:
+        before = self._surroundings
+        if (now := before.now()) == before:
+            return
+        what = "configuration has" if now.packages == before.packages else "installed packages have"
+        echo(f"\nThe {what} changed. Restarting.")
+        settled = before
+        while now.packages != settled.packages:
+            time.sleep(INSTALL_SECONDS)
+            settled, now = now, before.now()
+        if self._source and before.packages.keys() - now.packages.keys():
+            echo("A package was replaced or removed, so the last run is not recovered.")
+            self._source = ""
+        self._clean_up()
+        if select.select([self._signals], [], [], 0)[0]:
+            self._wait(None, takes_keys=False)
+        Handover(self._rounds, self._source, self._afresh).restart()
+
+    def _fork(self, *, early: bool) -> RoundProcess:
+        def main(channel: Channel) -> None:
+            RoundSession(self._workflow, channel, self._source, early=early).execute(afresh=self._afresh)
+
+        self._let_go()
+        self._process = RoundProcess(main)
+        return self._process
+
+    def _let_go(self) -> None:
+        if self._process:
+            self._process.close()
+            self._exiting.append(self._process)
+            self._process = None
+
+    def _handle_signals(self) -> None:
+        os.set_blocking(self._signal_writer, False)
+        signal.set_wakeup_fd(self._signal_writer)
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):
+            if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup
+                signal.signal(number, lambda number, frame: None)
+        signal.signal(signal.SIGTSTP, self._keyboard.suspend)
+
+    def _clean_up(self) -> None:
+        self._keyboard.release()
+        self._let_go()
+        while self._exiting:
+            self._exiting.pop().join()
+        _show_cursor()
+
+
+def _show_cursor() -> None:
+    """A round that is killed leaves it hidden."""
+    if sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb":
+        with contextlib.suppress(OSError):
+            echo(verbatim(_SHOW_CURSOR), nl=False)
+
+
+def _is_blank(path: Path) -> bool:
+    try:
+        return path.stat().st_size == 0
+    except OSError:
+        return True
+
+
+def _names(paths: Sequence[Path]) -> str:
+    shown = ", ".join(os.path.relpath(path) for path in paths[:SHOWN_FILES])
+    return shown if len(paths) <= SHOWN_FILES else f"{shown} and {len(paths) - SHOWN_FILES} more"

@@ -1,0 +1,220 @@
+"""One round of `wingbeat dev`, inside its own process: the steps of `wingbeat run`, with reports to the loop."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from multiprocessing.connection import Connection as Channel
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from wingbeat.cli.dev_loop.files import version_of
+from wingbeat.cli.dev_loop.imports import HeadStart, absolute, intercept_modules
+from wingbeat.cli.dev_loop.process import EXIT_SECONDS, Began, Bundled, Ended, Following, Loaded, Order, RoundEvent
+from wingbeat.cli.errors import EXIT_USAGE, CliError, command
+from wingbeat.cli.following import ending
+from wingbeat.cli.following.connection import Connection, Run
+from wingbeat.cli.following.follower import Follower
+from wingbeat.cli.following.session import Session
+from wingbeat.cli.following.tree import ROOT, Tree
+from wingbeat.cli.recovery import cache_lines, fetch_recovery, recovery_labels, recovery_lines
+from wingbeat.cli.run import connect, launch, not_started, own_arguments, plan_printer, started_run
+from wingbeat.cli.server import NotFound
+from wingbeat.cli.terminal import echo
+from wingbeat.resources.reuse import RecoveryPlan
+from wingbeat.sdk import launcher, resident
+from wingbeat.sdk.forking import Preloaded
+from wingbeat.text import safe
+
+if TYPE_CHECKING:
+    from wingbeat.server.console.outcome import Outcome
+
+
+class Workflow(NamedTuple):
+    """What all rounds share: the loaded SDK, and the options and arguments of the command."""
+
+    sdk: Preloaded
+    values: Mapping[str, Any]
+    arguments: Sequence[str]
+
+    @property
+    def file(self) -> Path:
+        return absolute(self.arguments[0])
+
+
+class RoundSession(Session):
+    """Submits and follows one run, which recovers the run `source` unless that is empty.
+
+    With `early`, it takes a head start, and waits for `Order.START` before it reads the user's file. Until then it
+    starts nothing, and on any doubt it exits silently, so that the loop starts an ordinary round."""
+
+    _connection: Connection
+
+    def __init__(self, workflow: Workflow, channel: Channel, source: str, *, early: bool) -> None:
+        super().__init__(as_json=False)
+        self._workflow, self._channel, self._source = workflow, channel, source
+        self._file = workflow.file
+        self._head_start = HeadStart(self._file) if early else None
+        self._pid = os.getpid()
+        self._sending = threading.Lock()
+        self._may_start = threading.Event()
+        self._has_ended = False
+        self._tree = Tree()
+        self._plan: RecoveryPlan | None = None
+
+    def execute(self, *, afresh: bool) -> None:
+        self._workflow.sdk.revive()
+        resident.bypass_bundle_cache()
+        resident.observe_bundles(self._report_bundle)
+        if afresh:
+            resident.overwrite_task_cache(except_task=launcher.IMAGE_TASK)
+        intercept_modules(self._before_reading)
+        with self.detachable():
+            threading.Thread(target=self._obey, daemon=True).start()
+            try:
+                ended = self._run()
+            except CliError as error:
+                if self._head_start:
+                    return
+                error.show()
+                ended = Ended()
+            finally:
+                self._has_ended = True
+            self._report(ended)
+
+    def _run(self) -> Ended:
+        _, values, arguments = self._workflow
+        self._connect()
+        connection = self._connection
+        labels = {}
+        if self._source:
+            labels = recovery_labels(
+                self._source, values["reuse"], values["rerun"], reuse_unchanged=values["reuse_unchanged"]
+            )
+        printer = plan_printer(connection, values, dry_run=False) if labels else None
+        result = launch(self, connection, labels, values, arguments, printer)
+        if isinstance(result, launcher.Failed):
+            raise not_started(connection, result)
+        if not isinstance(result, launcher.Submitted):
+            raise CliError("no run was started", command("wingbeat", "run", arguments[0], "--help"), EXIT_USAGE)
+        if printer and printer.problem:
+            echo(f"Warning: the run has started without a plan: {printer.problem}", err=True)
+        run, own = started_run(connection, result, values), own_arguments(connection, values, arguments)
+        self._plan = printer.plan if printer else None
+        outcome = self.follow(run, own=own, link=result.debug_url if values["debug"] else None)
+        _show_ending(run, outcome, self._plan)
+        if ending.succeeded(outcome):
+            return Ended(succeeded=True)
+        # A recovery searches only the last few runs of a chain, so one that computed nothing must not lengthen it.
+        calls = (node for node in self._tree.nodes.values() if node.id != ROOT)
+        return Ended(keeps_source=bool(self._source) and all(node.state == "reused" for node in calls))
+
+    def _connect(self) -> None:
+        values = self._workflow.values
+        if self._head_start:
+            self._connection = Connection(values)
+        else:
+            self._report(Began())
+            self._connection = connect(values)
+            if self._is_source_gone() and self._source != values["recover"]:  # A mistyped --recover is an error.
+                echo(safe(f"Run {self._source} is not in this server and project, so nothing is recovered."))
+                self._source = ""
+        self._connection.server.unset_other_login()
+
+    def _is_source_gone(self) -> bool:
+        """Raises CliError if the server does not respond."""
+        self._connection.check()
+        if self._source:
+            project, domain = (self._workflow.values.get(name) or "" for name in ("run_project", "run_domain"))
+            try:
+                Run(self._connection, self._source, project, domain).get("actions", limit=1)
+            except CliError as error:
+                return isinstance(error, NotFound)
+        return False
+
+    def _before_reading(self, path: Path) -> None:
+        if self._head_start:
+            if path != self._file:  # A library imports it. The head start notices if it changes.
+                return
+            self._wait_for_start(self._head_start)
+        self._report(Loaded(path, version_of(path)))
+
+    def _wait_for_start(self, head_start: HeadStart) -> None:
+        try:
+            head_start.import_libraries()
+            self._may_start.wait()
+            is_valid = not self._is_source_gone() and head_start.is_valid()
+        except BaseException:  # An ordinary round shows the error.
+            is_valid = False
+        if not is_valid:
+            raise SystemExit
+        self._head_start = None
+        self._report(Began())
+        head_start.show_output()
+
+    def _report_bundle(self, files: list[Path]) -> None:
+        self._report(Bundled({absolute(path): version_of(path) for path in files}))
+
+    def _on_follow(self, run: Run, follower: Follower) -> None:
+        self._tree = follower.tree
+        follower.known_warnings = self._plan.warnings if self._plan else ()
+        self._report(Following(run.name, self._is_build))
+
+    def _report(self, event: RoundEvent) -> None:
+        if os.getpid() == self._pid:  # The user's file may fork.
+            with self._sending, contextlib.suppress(OSError):
+                self._channel.send(event)
+
+    def _obey(self) -> None:
+        """The thread that takes the loop's orders, and ends the process once the loop has let go of it."""
+        with contextlib.suppress(EOFError, OSError):
+            while True:
+                match self._channel.recv():
+                    case Order.START:
+                        self._may_start.set()
+                    case Order.ABORT:
+                        self._abort()
+                    case str(text):
+                        self._say(text)
+        if not self._has_ended:
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+        time.sleep(EXIT_SECONDS)
+        os._exit(1)
+
+    def _terminated(self, number: int, frame: object) -> None:
+        if self._head_start:
+            raise SystemExit  # Click would answer an interruption with a blank line.
+        super()._terminated(number, frame)
+
+    def _say(self, text: str) -> None:
+        if self._view and self._followed:
+            self._view.say(safe(text), warning=True)
+
+    def _abort(self) -> None:
+        if run := self._followed:
+            identifier = {"project": run.project, "domain": run.domain, "name": run.name}
+            request = {"runId": identifier, "reason": "requested in wingbeat dev"}
+            try:
+                run.connection.server.post("/flyteidl2.workflow.RunService/AbortRun", request)
+            except CliError as error:
+                self._say(f"The run was not aborted: {error.message}")
+
+
+def _show_ending(run: Run, outcome: Outcome, plan: RecoveryPlan | None) -> None:
+    """As `wingbeat run` does, but without what the plan has said, and without a command to continue."""
+    get, scope = run.connection.server.get, (run.project, run.domain, run.name)
+    report = fetch_recovery(get, *scope)
+    if plan:
+        planned = {calls.name for calls in plan.run}
+        ran = [calls for calls in report.ran if calls.name not in planned]
+        warnings = [warning for warning in report.warnings if warning not in plan.warnings]
+        report = msgspec.structs.replace(report, ran=ran, warnings=warnings)
+    notes = [safe(line) for line in (*recovery_lines(report), *cache_lines(get, *scope))]
+    details = [line for paragraph in ending.details(run, {**outcome, "arguments": []}) for line in paragraph]
+    echo("\n".join(["", *notes, ending.headline(run, outcome), *details]))

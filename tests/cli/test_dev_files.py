@@ -1,0 +1,80 @@
+"""What `wingbeat dev` counts as a save, and what it imports ahead of one."""
+
+import os
+import threading
+
+import pytest
+
+from wingbeat.cli.dev_loop import files
+from wingbeat.cli.dev_loop.files import WatchedFiles, version_of
+from wingbeat.cli.dev_loop.imports import leading_imports
+
+
+@pytest.fixture
+def main(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    path = tmp_path / "main.py"
+    path.write_text("X = 1\n")
+    return path
+
+
+def test_only_other_contents_are_a_change(main):
+    watched, before = WatchedFiles(main), main.stat()
+    main.write_text("X = 1\n")
+    assert watched.changed() == []
+    main.write_text("X = 2\n")
+    os.utime(main, ns=(before.st_atime_ns, before.st_mtime_ns))
+    assert watched.changed() == [main]
+    watched.begin_round()
+    assert watched.changed() == []
+    main.unlink()
+    assert watched.changed() == [main]
+
+
+def test_a_save_between_loading_and_bundling_is_not_lost(main):
+    watched = WatchedFiles(main)
+    watched.loaded(main, version_of(main))
+    main.write_text("X = 2\n")
+    watched.bundled({main: version_of(main)})
+    assert watched.changed() == [main]
+
+
+def test_only_imported_python_files_are_code(main, tmp_path):
+    main.write_text("def task():\n    from package import (\n        lazy,\n    )\n")
+    watched = WatchedFiles(main)
+    watched.begin_round()
+    (tmp_path / "package").mkdir()
+    for name in ("package/lazy.py", "package/lazy.csv", "generated.py"):
+        (tmp_path / name).touch()
+    assert watched.new_modules() == [tmp_path / "package/lazy.py"]
+
+
+def test_a_notification_ends_the_wait_when_the_target_of_a_link_is_replaced(main, tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "POLL_SECONDS", 3600)
+    (tmp_path / "project").mkdir()
+    link, draft = tmp_path / "project" / "link.py", tmp_path / "draft"
+    link.symlink_to(main)
+    draft.write_text("X = 2\n")
+    watched = WatchedFiles(link)
+    threading.Timer(0.2, draft.replace, [main]).start()
+    watched.wait([])
+    assert watched.changed() == [link]
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ('\ufeff"""Doc."""\r\nimport sys, pandas as pd\r\n', ["import sys", "import pandas"]),
+        ("from os import environ\nenviron['A'] = '1'\nimport pandas", ["from os import environ"]),
+        ("import own_helper\nimport pandas", ["import numpy"]),
+        ("import not_installed\nimport pandas", []),
+        ("if False:\n    import pandas", []),
+        ("import main\nimport pandas", []),
+        ("import pandas\n(", []),
+    ],
+)
+def test_nothing_is_imported_ahead_of_a_statement_of_the_users(main, source, expected):
+    main.with_name("own_helper.py").write_text("import numpy\nnumpy.seterr(all='raise')\n")
+    main.write_text(source)
+    assert leading_imports(main) == expected
