@@ -51,6 +51,7 @@ PROGRAMS = (
     "images",
     "journey",
     "terminal",
+    "following",
     "ingress",
     "wake",
     "many_apps",
