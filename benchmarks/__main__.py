@@ -25,6 +25,7 @@ PROGRAMS = (
     "scale",
     "growth",
     "collection",
+    "sampling",
     "start",
     "idle",
     "latency",

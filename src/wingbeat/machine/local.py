@@ -306,8 +306,9 @@ class LocalMachine:
         handle = self._launches.get(token)
         if handle is None or not handle.launch.active:
             return []
-        table = await asyncio.to_thread(ProcessTable.read, self._marker)
-        pids = [process.pid for process in table.tree(self._memory.root(handle.launch))]
+        root = self._memory.root(handle.launch)
+        table = await asyncio.to_thread(ProcessTable.read_launches, self._marker, [root])
+        pids = [process.pid for process in table.tree(root)]
         return await asyncio.to_thread(host.listening_ports, pids)
 
     async def first_processes(self, token: str) -> list[int]:

@@ -69,7 +69,7 @@ class MemoryLimits:
         return bool(self._groups is not None and spec.memory_limit and self._groups.kills(spec.token))
 
     def _measure(self, watched: list[tuple[Root, int]]) -> list[str]:
-        table = ProcessTable.read(self._marker)
+        table = ProcessTable.read_launches(self._marker, [root for root, _ in watched])
         return [root.token for root, limit in watched if memory(table.tree(root), limit) > limit]
 
     def release(self, launch: Launch, exit: Exit | None, facts: Facts) -> bool:

@@ -61,6 +61,20 @@ def pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()] if LINUX else psutil.pids()
 
 
+def lists_children() -> bool:
+    """Whether `children` works here. It needs Linux with CONFIG_PROC_CHILDREN."""
+    return LINUX and os.path.exists("/proc/thread-self/children")
+
+
+def children(pid: int) -> list[int]:
+    """Those of all its threads; empty if there is no such process."""
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
+    except OSError:
+        return []
+    return [int(child) for thread in threads for child in _proc(f"{pid}/task/{thread}/children").split()]
+
+
 def stat(pid: int) -> Stat | None:
     """None if there is no such process."""
     if LINUX:

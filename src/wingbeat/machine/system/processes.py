@@ -7,7 +7,7 @@ import functools
 import os
 import signal
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
@@ -77,8 +77,23 @@ def _read_token(pid: int, marker: bytes) -> str:
     return ""
 
 
+def _read_process(pid: int, marker: str) -> Process | None:
+    """With its token. None if it is gone, or a kernel thread."""
+    process = _read_stat(pid)
+    if process is None or process.parent == 2 or process.pid == 2:
+        return None
+    token = "" if process.zombie else _read_token(pid, f"{DATA_VARIABLE}={marker}".encode())
+    return msgspec.structs.replace(process, token=token) if token else process
+
+
+def _is_supervisor(pid: int, marker: str) -> bool:
+    """Whether the parent of a launch is still what started it: a zygote, or on a Slurm node this process."""
+    process = _read_process(pid, marker)
+    return pid == os.getpid() or (process is not None and process.token.startswith(NO_TOKEN))
+
+
 class ProcessTable:
-    """One scan of all processes. It may miss a process that starts meanwhile."""
+    """One scan of processes. It may miss a process that starts meanwhile."""
 
     def __init__(self, processes: Iterable[Process]) -> None:
         self.by_pid = {process.pid: process for process in processes}
@@ -94,15 +109,29 @@ class ProcessTable:
     @classmethod
     def read(cls, marker: str) -> ProcessTable:
         """Look at all processes; `marker` is the id of the data folder."""
-        wanted = f"{DATA_VARIABLE}={marker}".encode()
-        found = []
-        for pid in host.pids():
-            process = _read_stat(pid)
-            if process is None or process.parent == 2 or process.pid == 2:  # kernel threads
-                continue
-            token = "" if process.zombie else _read_token(process.pid, wanted)
-            found.append(msgspec.structs.replace(process, token=token) if token else process)
-        return cls(found)
+        return cls(filter(None, (_read_process(pid, marker) for pid in host.pids())))
+
+    @classmethod
+    def read_launches(cls, marker: str, roots: Collection[Root]) -> ProcessTable:
+        """Enough for the trees of these launches, at a cost that does not depend on the host's other processes.
+
+        A launch's supervisor is a subreaper, so orphans and daemons remain its descendants. If one has died, all
+        processes are read. A launch whose first process has exited may be left out, so use `read` to kill."""
+        if not host.lists_children():
+            return cls.read(marker)
+        firsts = [first for root in roots if (first := _read_stat(root.pid)) and first.start == root.start]
+        supervisors = {first.parent for first in firsts}
+        if not all(_is_supervisor(pid, marker) for pid in supervisors):
+            return cls.read(marker)
+        pending = [*supervisors, *(root.pid for root in roots)]
+        pending += [pid for root in roots if root.cgroup for pid in cgroup_members(root.cgroup)]
+        found: dict[int, Process] = {}
+        while pending:
+            pid = pending.pop()
+            if pid not in found and (process := _read_process(pid, marker)):
+                found[pid] = process
+                pending += host.children(pid)
+        return cls(found.values())
 
     def tokens(self) -> set[str]:
         """Every launch of this data folder that something carries the marker of."""

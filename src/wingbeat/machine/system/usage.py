@@ -20,7 +20,8 @@ class TreeUsage(NamedTuple):
 
 def measure(marker: str, roots: Iterable[Root]) -> dict[str, TreeUsage]:
     """By token, for the launches that still have a process."""
-    table = ProcessTable.read(marker)
+    roots = list(roots)
+    table = ProcessTable.read_launches(marker, roots)
     trees = {root.token: [process.pid for process in table.tree(root)] for root in roots}
     return {token: TreeUsage(sum(map(_cpu_seconds, pids)), _memory(pids)) for token, pids in trees.items() if pids}
 
