@@ -5,6 +5,7 @@ import contextlib
 import datetime as dt
 import os
 import pickle
+from unittest import mock
 
 import pytest
 from flyte.io import File
@@ -51,9 +52,12 @@ def retention(plane, *, days=40.0, storage=None):
     return Retention(plane.db, plane.store, storage or plane.storage, RunLogs(), clock=lambda: later)
 
 
-async def run(plane, name, *, output=b"result", raw=b"", phase=ActionPhase.SUCCEEDED, at=NOW, **fields):
+async def run(plane, name, *, output=b"result", raw=b"", phase=ActionPhase.SUCCEEDED, at=NOW, children=(), **fields):
     """A run that has ended `at` some time, and that the engine has let go of. Returns where its outputs are."""
     await plane.create(name, **fields)
+    for child in children:
+        await plane.enqueue(name, child)
+        await plane.succeeds(name, child)
     folder = plane.storage.join("x7", "runs", "local", "default", "development", name, "a0", "1")
     await plane.storage.put(folder + "/outputs.pb", output)
     if raw:
@@ -260,6 +264,25 @@ async def test_a_run_can_stay_without_its_data_and_logs(plane):
     done = await one.prune(RetentionPolicy(data=MONTH, logs=MONTH))
     assert (done.data.count, done.logs.bytes, done.runs.count) == (1, 5, 0)
     assert await runs(plane) == {"thin"} and not await files(plane, "outputs.pb")
+
+
+@pytest.mark.parametrize("resumed_by", ["start", "prune"])
+@pytest.mark.parametrize("prefix", ["0", "z"], ids=["root last", "root first"])
+async def test_a_wide_run_goes_in_batches_also_after_an_interruption(plane, monkeypatch, prefix, resumed_by):
+    monkeypatch.setattr("wingbeat.database.removals.RECORDS_AT_ONCE", 2)
+    await run(plane, "wide", raw=b"data", children=[f"{prefix}{number}" for number in range(9)])
+    with (
+        mock.patch("wingbeat.control.pruning.retention.remove_records", side_effect=RuntimeError),
+        pytest.raises(RuntimeError),
+    ):
+        await retention(plane).prune(ALL)
+    assert await plane.db.read(lambda c: c.query("SELECT DISTINCT parent FROM actions")) == [("a0",)]
+    with pytest.raises(Exception, match="is being removed"):
+        await plane.create("wide")
+    await (retention(plane).finish() if resumed_by == "start" else retention(plane).prune(ALL))
+    assert not await runs(plane) and not await files(plane, "/wide/")
+    assert not await plane.db.read(lambda c: c.query("SELECT 1 FROM attempts"))
+    await plane.create("wide")
 
 
 async def test_a_removal_that_was_cut_short_leaves_nothing_that_can_be_found_and_is_gone_on_with(plane):

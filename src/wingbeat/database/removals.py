@@ -1,5 +1,6 @@
 """Removing runs for good. What is to go is written down in the transaction that takes it from the readers' sight, so
-that nothing is ever found half: a run whose data is being removed is known by `pending` alone."""
+that nothing is ever found half: a run whose data is being removed is known by `pending` alone. A wide run loses its
+root action in that transaction, and its other records in later ones, so that other writes do not wait for all."""
 
 from __future__ import annotations
 
@@ -13,6 +14,8 @@ from wingbeat.resources import TERMINAL_PHASES, RunId
 
 PAUSES_TOPIC = "pauses"
 """The table `pauses` has changed."""
+RECORDS_AT_ONCE = 500
+_BY_ACTION = ("input_summaries", "attempt_samples", "action_labels", "attempts", "actions")
 _RUN = "org = ? AND project = ? AND domain = ? AND run = ?"
 _TERMINAL = ", ".join(str(int(phase)) for phase in sorted(TERMINAL_PHASES))
 
@@ -34,30 +37,53 @@ def has_records(c: Connection, run: RunId) -> bool:
     return bool(c.query(f"SELECT 1 FROM actions WHERE {_RUN} LIMIT 1", _key(run)))
 
 
-def remove_run(c: Connection, run: RunId, folders: Sequence[str], *, records: bool) -> bool:
+def has_root(c: Connection, run: RunId) -> bool:
+    return bool(c.query(f"SELECT 1 FROM actions WHERE {_RUN} AND parent = '' LIMIT 1", _key(run)))
+
+
+def remove_run(c: Connection, run: RunId, folders: Sequence[str], *, records: bool, in_batches: bool = False) -> bool:
     """Write down that the data in `folders` goes; with `records` the run is forgotten at once. False, and nothing is
-    done, when the run goes on or the engine has actions of it."""
+    done, when the run goes on or the engine has actions of it. `in_batches` may leave records for `remove_records`."""
     key = _key(run)
     if c.query(f"SELECT 1 FROM actions WHERE {_RUN} AND phase NOT IN ({_TERMINAL}) LIMIT 1", key):
         return False
     if records:
         if c.query(f"SELECT 1 FROM taskactions WHERE {_RUN} LIMIT 1", key):
             return False
-        names = c.query(f"SELECT name, spec_digest FROM actions WHERE {_RUN}", key)
-        for table in ("notifications", "run_facts", "attempt_samples", "action_labels", "attempts", "actions"):
-            c.execute(f"DELETE FROM {table} WHERE {_RUN}", key)
-        c.next_revision()
-        for name, _ in names:
-            c.memo.drop((TOPIC, run.action(name)))
+        while not remove_records(c, run):
+            if in_batches:
+                for (root,) in c.query(f"DELETE FROM actions WHERE {_RUN} AND parent = '' RETURNING name", key):
+                    c.memo.drop((TOPIC, run.action(root)))
+                break
+    else:
+        c.execute(f"DELETE FROM input_summaries WHERE {_RUN}", key)  # They quote the data.
     if c.execute(f"DELETE FROM pauses WHERE {_RUN}", key):  # It must not hold a later run of this name.
         c.notify(PAUSES_TOPIC, "")
-    c.execute(f"DELETE FROM input_summaries WHERE {_RUN}", key)  # They quote the data.
     c.execute(f"DELETE FROM removals WHERE {_RUN}", key)
     c.execute(
         "INSERT INTO removals (org, project, domain, run, folders) VALUES (?, ?, ?, ?, ?)",
         (*key, msgspec.json.encode(folders).decode()),
     )
     return True
+
+
+def remove_records(c: Connection, run: RunId) -> bool:
+    """Delete the next batch of a run's records. Returns whether that was the last."""
+    key = _key(run)
+    rows = c.query(f"SELECT name FROM actions WHERE {_RUN} ORDER BY name LIMIT ?", (*key, RECORDS_AT_ONCE + 2))
+    names = [name for (name,) in rows]
+    # Two more stay, so that a record other than the root shows that the last batch is still due.
+    last = len(names) < RECORDS_AT_ONCE + 2
+    if last:
+        for table in ("notifications", "run_facts", *_BY_ACTION):
+            c.execute(f"DELETE FROM {table} WHERE {_RUN}", key)
+    else:
+        for table in _BY_ACTION:
+            c.execute(f"DELETE FROM {table} WHERE {_RUN} AND name < ?", (*key, names[RECORDS_AT_ONCE]))
+    c.next_revision()
+    for name in names:
+        c.memo.drop((TOPIC, run.action(name)))
+    return last
 
 
 def pending(c: Connection, run: RunId | None = None) -> dict[RunId, list[str]]:

@@ -60,7 +60,8 @@ def spare_cycle_collector() -> None:
     """Have Python look for cycles less often, and not in what is there since the start. Actions, records and messages
     form none, and are made by the thousand: by default a tenth of the time would go into looking through them."""
     gc.freeze()
-    gc.set_threshold(20_000, 20, 20)
+    # A collection stops the event loop. The young generations stay small, and a full one needs 9 million new objects.
+    gc.set_threshold(10_000, 1, 300)
 
 
 def _allow_more_connections(wanted: int = 65536) -> None:

@@ -13,6 +13,7 @@ import datetime as dt
 import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Protocol
 
 import msgspec
@@ -27,7 +28,7 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.control.rpc.names import missing_run
 from wingbeat.database import Connection, Database, pending, remove_run, remove_unused_blobs, removed, run_ends
-from wingbeat.database.removals import has_records
+from wingbeat.database.removals import has_records, has_root, remove_records
 from wingbeat.engine import finalized
 from wingbeat.pacing import batches, paced
 from wingbeat.resources import RunId, TaskAction
@@ -141,6 +142,8 @@ class _Plan(msgspec.Struct, kw_only=True):
     """The topmost folders of each, in the order in which they go."""
     result: Pruned
     checked_until: dt.datetime
+    interrupted: dict[RunId, list[str]]
+    """The folders of runs that have lost only some of their records."""
     newly_used: set[Owner] = set()
     """What the runs refer to that were created after the plan, up to `checked_until` at least."""
     read: set[str] = set()
@@ -196,7 +199,7 @@ class Retention:
             if unfinished := await self._db.read(pending):
                 await self._tenure()
             for run, tops in unfinished.items():
-                await self._clear(run, tops, [])
+                await self._clear(run, tops, [], whole=not await self._db.read(partial(has_root, run=run)))
 
     async def prune(self, policy: Policy, runs: Collection[RunId] = (), *, dry_run: bool = False) -> Pruned:
         """Remove what the policy does not keep; if `runs` are named, of them alone. One at a time. Raises Missing and
@@ -267,6 +270,7 @@ class Retention:
             tops={owner: sorted(theirs, key=lambda top: (top in last, top)) for owner, theirs in tops.items()},
             result=Pruned(kept_runs=len(emptied & stay), kept_uploads=len(aged - (old - stay)), warning=shared),
             checked_until=began,
+            interrupted=await self._db.read(_interrupted),
         )
 
     async def _still_used(
@@ -385,9 +389,11 @@ class Retention:
             if gone < len(actions) and not await self._delete_actions(run, actions):
                 return False
         tops = plan.tops.get(run, [])
-        if not await self._db.write(lambda c: remove_run(c, run, tops, records=whole)):
+        if run in plan.interrupted:  # Its root action, which named its folders, is gone.
+            tops, whole = plan.interrupted[run], True
+        if not await self._db.write(lambda c: remove_run(c, run, tops, records=whole, in_batches=True)):
             return False
-        await self._clear(run, tops, plan.result.failures, logs=whole)
+        await self._clear(run, tops, plan.result.failures, whole=whole)
         return True
 
     async def _delete_actions(self, run: RunId, actions: Sequence[TaskAction]) -> bool:
@@ -401,8 +407,11 @@ class Retention:
                 return True
         return False
 
-    async def _clear(self, run: RunId, tops: list[str], failures: list[str], *, logs: bool | None = None) -> None:
-        if logs or (logs is None and not await self._db.read(lambda c: has_records(c, run))):
+    async def _clear(self, run: RunId, tops: list[str], failures: list[str], *, whole: bool) -> None:
+        if whole:
+            while await self._db.read(lambda c: has_records(c, run)):
+                self._make_room()
+                await self._db.write(lambda c: remove_records(c, run))
             await self._logs.remove(run)
         if all([await self._delete(top, failures) for top in tops]):  # Otherwise the next sweep tries again.
             self._make_room()
@@ -426,6 +435,10 @@ def _end_of(run: RunId, ends: Mapping[RunId, int | None]) -> int:
         abort = f"flyte abort run {run.run} --project {run.project} --domain {run.domain}"
         raise NotNow(f"run {run.run!r} is still running; abort it first: {abort}")
     return end
+
+
+def _interrupted(c: Connection) -> dict[RunId, list[str]]:
+    return {run: tops for run, tops in pending(c).items() if not has_root(c, run)}
 
 
 def _check_project(c: Connection, project: str) -> None:
