@@ -1,7 +1,7 @@
 """What idle apps cost a server: a deployment, a wake, memory and CPU, with many of them beside ten.
 
 Each app is the smallest server that Python can start, so that its own start hides nothing. Both servers run at once and
-take turns.
+take turns. The wake is that of the app that has been idle the longest, whose routes Envoy has to load first.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ while True:
             connection.sendall(b"HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\nConnection: close\\r\\n\\r\\n")
 """
 AT_ONCE = 100
-"""Concurrent deployments share one update of the routes, which takes seconds with many apps."""
+"""Concurrent deployments share one update of the routes."""
 
 
 class Apps:
@@ -35,6 +35,7 @@ class Apps:
 
     def __init__(self, server: Server, port: int) -> None:
         self.server, self._port, self._count = server, port, 0
+        self._wakes = 0
 
     def _create(self, number: int) -> int:
         spec = {
@@ -66,12 +67,14 @@ class Apps:
             self._idle(number)
 
     def deploy_and_wake(self) -> tuple[float, float]:
-        """Milliseconds for one more app."""
-        self._count += 1
+        """Milliseconds to deploy one more app, and to wake an old one."""
         begin = time.monotonic()
         self._wait(number := self._create(self._count), lambda app: bool(app["serving"]), 0.005)
         deployed = time.monotonic() - begin
+        self._count += 1
         self._idle(number)
+        number = self._wakes
+        self._wakes += 1
         begin = time.monotonic()
         if not asyncio.run(answer(self._port, f"app{number}-default-development.localhost")):
             raise RuntimeError(f"app{number} did not answer\n{self.server.log_tail()}")

@@ -15,8 +15,8 @@ from wingbeat.apps.local.envoy import EnvoyDataPlane
 
 pytestmark = [pytest.mark.parametrize("planes", [EnvoyDataPlane], ids=["envoy"], indirect=True), pytest.mark.real_start]
 WATCHES = 2
-OTHER_WATCHES = 4
-"""Listeners, clusters and two route tables."""
+OTHER_WATCHES = 6
+"""Listeners, clusters and four route tables."""
 APPS = [AppId(org="org", project="shop", domain="development", name=f"app{number}") for number in range(8)]
 
 

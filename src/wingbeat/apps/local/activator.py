@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import cast
 
@@ -31,6 +31,12 @@ REFUSED = 403
 
 STICKY_HEADER = "x-wingbeat-sticky"
 """Only inside the data plane: `1` if the next choice of a replica has to follow the session cookie, otherwise `0`."""
+
+LOOKUP_HEADER = "x-wingbeat-lookup"
+"""Only inside the data plane: marks a request that has no route, and names the listener that it came to."""
+
+MAX_HEADER_BYTES = 1 << 18
+"""More than the data plane accepts. Exceeding it would close the connection that all held requests share."""
 
 Answer = tuple[list[tuple[str, str]], str]
 """Headers and a text."""
@@ -66,7 +72,10 @@ class Activator:
         hop_header: str,
         address_header: str,
         max_held: int = MAX_HELD,
+        lookup: Callable[[list[tuple[bytes, bytes]]], Awaitable[Answer]] | None = None,
     ) -> None:
+        self._lookup = lookup
+        self._lookups: set[asyncio.Task[None]] = set()
         self._on_demand = on_demand
         self._hop_header = hop_header
         self._address_header = address_header
@@ -92,6 +101,19 @@ class Activator:
             self._server.close()
         for connection in list(self._connections):
             connection.close()
+        for task in self._lookups:
+            task.cancel()
+        await asyncio.gather(*self._lookups, return_exceptions=True)
+
+    def look_up(self, headers: list[tuple[bytes, bytes]], question: Question) -> None:
+        """A request without a route has come. Its lookup finishes even if the client leaves."""
+
+        async def answer() -> None:
+            question.answer(await self._lookup(headers) if self._lookup else _refusal("This app no longer exists."))
+
+        task = asyncio.create_task(answer(), name="app lookup")
+        self._lookups.add(task)
+        task.add_done_callback(self._lookups.discard)
 
     def expect(self, patience: dict[str, float], successors: dict[str, str]) -> None:
         """All revisions that may be asked for, and how many seconds their requests wait at most. Whoever waits for one
@@ -193,14 +215,18 @@ class _Connection(asyncio.Protocol):
         self._hop_header = hop_header.encode()
         self._connections = connections
         self._questions: dict[int, Question] = {}
-        config = h2.config.H2Configuration(client_side=False, header_encoding=None, validate_outbound_headers=False)
+        config = h2.config.H2Configuration(
+            client_side=False, header_encoding=None, validate_outbound_headers=False, validate_inbound_headers=False
+        )
         self._h2 = h2.connection.H2Connection(config)
+        self._h2.decoder.max_header_list_size = MAX_HEADER_BYTES
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's own does not derive from it
         self._connections.add(self)
         self._h2.local_settings.max_concurrent_streams = 2**31 - 1
+        self._h2.local_settings.max_header_list_size = MAX_HEADER_BYTES
         self._h2.initiate_connection()
         self._flush()
 
@@ -231,7 +257,10 @@ class _Connection(asyncio.Protocol):
         key = next((value for name, value in headers if name == self._hop_header), b"").decode().rpartition("/")[2]
         question = Question(key, lambda answer: self._answer(stream, answer))
         self._questions[stream] = question
-        self._activator.ask(question)
+        if LOOKUP_HEADER.encode() in dict(headers):
+            self._activator.look_up(list(headers), question)
+        else:
+            self._activator.ask(question)
 
     def _answer(self, stream: int, answer: Answer) -> None:
         if self._questions.pop(stream, None) is None or self._transport is None:

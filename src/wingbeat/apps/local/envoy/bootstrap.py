@@ -4,7 +4,20 @@ from __future__ import annotations
 
 from wingbeat.apps.local import forward_auth
 from wingbeat.apps.local.activator import REFUSED, STICKY_HEADER
-from wingbeat.apps.local.envoy.parts import HOP, ROUTER, Json, breakers, connection_manager, from_file, protocol, typed
+from wingbeat.apps.local.envoy.parts import (
+    HOP,
+    INTERNAL,
+    PUBLIC,
+    ROUTER,
+    Json,
+    breakers,
+    connection_manager,
+    from_file,
+    protocol,
+    status_is,
+    typed,
+)
+from wingbeat.apps.local.envoy.resuming import resume_clusters
 from wingbeat.apps.local.envoy.sessions import SESSION_FILTER, inner_routes
 
 LISTENERS = "listeners.json"
@@ -63,6 +76,8 @@ def bootstrap(files: str, sockets: str) -> Json:
                 _socket("auth", f"{sockets}/{forward_auth.SOCKET}", h2=False),
                 _woken(h2=False),
                 _woken(h2=True),
+                *resume_clusters(PUBLIC),
+                *resume_clusters(INTERNAL),
             ],
         },
     }
@@ -134,14 +149,14 @@ def _hop() -> Json:
     )
     again = {"headers_to_add": [{"header": {"key": AGAIN_HEADER, "value": AGAIN}}], "status_code": 503}
     nobody_asked = {
-        "filter": {"status_code_filter": {"comparison": {"op": "EQ", "value": _number(502)}}},
+        "filter": status_is(502),
         "body": {
             "inline_string": (
                 "This app is scaled to zero, and the server that would start it is not running: wingbeat up\n"
             )
         },
     }
-    refused = {"filter": {"status_code_filter": {"comparison": {"op": "EQ", "value": _number(REFUSED)}}}}
+    refused = {"filter": status_is(REFUSED)}
     # The replica has gone while the request was on its way.
     not_connected = {"filter": {"response_flag_filter": {"flags": ["UF"]}}}
     chain = connection_manager(
@@ -168,7 +183,3 @@ def _hop() -> Json:
         ],
     )
     return {"name": HOP, "internal_listener": {}, "filter_chains": [chain]}
-
-
-def _number(value: int) -> Json:
-    return {"default_value": value, "runtime_key": "unused"}

@@ -8,13 +8,24 @@ from ipaddress import ip_network
 from wingbeat.apps.local.callers import CALLER_HEADER
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress
 from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER
-from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, mutual_tls, typed
+from wingbeat.apps.local.envoy.parts import INTERNAL as INTERNAL
+from wingbeat.apps.local.envoy.parts import PUBLIC as PUBLIC
+from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, mutual_tls, set_header, typed
 from wingbeat.apps.local.envoy.responses import response_logger
+from wingbeat.apps.local.envoy.resuming import (
+    CARRIED,
+    CLIENT_HEADER,
+    LOOKUP_REPLIES,
+    NOT_RESUMED,
+    PEER_HEADER,
+    lookup_filter,
+    resume_name,
+)
 from wingbeat.apps.local.envoy.sessions import SESSION_FILTER
 from wingbeat.apps.local.forwarding import stripped_headers
 
-PUBLIC = "public"
-INTERNAL = "internal"
+_APP_FILTERS = [FILTER, SESSION_FILTER | {"disabled": True}, ROUTER]
+_COUNTED_FOR = "%UPSTREAM_CLUSTER_RAW% %ROUTE_NAME%"
 
 NO_BROWSERS: Json = {
     # The internal listener needs no key. Programs of this machine come here; a page that a browser has open does not.
@@ -88,12 +99,45 @@ def listeners(ingress: Ingress, files: str) -> list[Json]:
         host, port = ingress.nodes.listener
         internal["transport_socket"] = mutual_tls(ingress.nodes.certificate, upstream=False)
         internal["transport_socket_connect_timeout"] = f"{ingress.header_timeout:g}s"
-    return [public, _listener(INTERNAL, host, port, [internal])]
+    return [public, _listener(INTERNAL, host, port, [internal]), _resuming(PUBLIC, files), _resuming(INTERNAL, files)]
+
+
+def _resuming(listener: str, files: str) -> Json:
+    """Where the requests of `listener` go on after a lookup. It has no socket, so it can trust their headers."""
+    name = resume_name(listener)
+    client = typed(
+        "extensions.http.original_ip_detection.custom_header.v3.CustomHeaderConfig", header_name=CLIENT_HEADER
+    )
+    # The header is gone by the time that the request is logged.
+    peer = {
+        "object_key": PEER_HEADER,
+        "factory_key": "envoy.string",
+        "format_string": {"text_format_source": {"inline_string": f"%REQ({PEER_HEADER})%"}},
+    }
+    keep_peer = typed("extensions.filters.http.set_filter_state.v3.Config", on_request_headers=[peer])
+    chain = connection_manager(
+        name,
+        original_ip_detection_extensions=[{"name": "client", "typed_config": client}],
+        skip_xff_append=True,
+        max_request_headers_kb=96,
+        common_http_protocol_options={"max_headers_count": 200},
+        early_header_mutation_extensions=[
+            _before_routing({"append": set_header(header, f"%REQ({carrier})%")}) for header, carrier in CARRIED.items()
+        ],
+        access_log=[
+            _access_log(listener, f"%FILTER_STATE({PEER_HEADER}:PLAIN)%", files),
+            response_logger(files, _COUNTED_FOR),
+        ],
+        rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
+        http_filters=[{"name": "keep_peer", "typed_config": keep_peer}, *_APP_FILTERS],
+    )
+    return {"name": name, "internal_listener": {}, "filter_chains": [chain]}
 
 
 def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) -> Json:
     """`trusted`: for connections from a trusted reverse proxy."""
     address = ingress.host if name == PUBLIC else "127.0.0.1"
+    client = address if address == "127.0.0.1" else ACCESS_FORMATS["client"]
     caller = [_SET_CALLER] if name == INTERNAL and ingress.auth_socket else []
     # Browsers speak HTTP/2 only over TLS. Offered RFC 8441, they send no Sec-WebSocket-Key, and Envoy adds none to the
     # HTTP/1.1 upgrade that the app gets. Without the offer, they open WebSockets over HTTP/1.1.
@@ -109,14 +153,10 @@ def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) ->
         internal_address_config={"cidr_ranges": [{"address_prefix": "255.255.255.255", "prefix_len": 32}]},
         max_request_headers_kb=64,
         early_header_mutation_extensions=[_strip_headers(trusted=True) if trusted else NOT_BELIEVED, *caller],
-        access_log=[_access_log(name, address, files), response_logger(files, "%UPSTREAM_CLUSTER_RAW% %ROUTE_NAME%")],
+        access_log=[_access_log(name, client, files) | {"filter": NOT_RESUMED}, response_logger(files, _COUNTED_FOR)],
+        local_reply_config=LOOKUP_REPLIES,
         rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
-        http_filters=[
-            DISCARD_BODY if name == PUBLIC else NO_BROWSERS,
-            FILTER,
-            SESSION_FILTER | {"disabled": True},
-            ROUTER,
-        ],
+        http_filters=[DISCARD_BODY if name == PUBLIC else NO_BROWSERS, lookup_filter(name), *_APP_FILTERS],
     )
 
 
@@ -183,9 +223,9 @@ def _with_tls(listener: Json, certificate: str, ingress: Ingress) -> Json:
     return listener | {"listener_filters": [inspector], "filter_chains": [*encrypted, plain]}
 
 
-def _access_log(listener: str, address: str, files: str) -> Json:
+def _access_log(listener: str, client: str, files: str) -> Json:
     """One line for each request."""
-    formats = ACCESS_FORMATS | {"door": listener} | ({"client": address} if address == "127.0.0.1" else {})
+    formats = ACCESS_FORMATS | {"door": listener, "client": client}
     line = " ".join(formats[column] for column in ACCESS_COLUMNS)
     config = typed(
         "extensions.access_loggers.file.v3.FileAccessLog",

@@ -35,6 +35,10 @@ class Flow:
         self.requests += total - self._total if total >= self._total else total
         self.active, self._total, self._at = active, total, now
 
+    def cluster_removed(self) -> None:
+        """If the cluster returns, its counters begin at 0."""
+        self.active = self._total = 0
+
     def resume(self, now: float) -> None:
         """The time without polls was idle."""
         self._at = now
@@ -67,6 +71,11 @@ class Meter:
     @property
     def complete(self) -> bool:
         return self._complete
+
+    def cluster_removed(self, key: str) -> None:
+        """The revision still exists, and keeps its counts."""
+        if key in self._flows:
+            self._flows[key].cluster_removed()
 
     def forget(self, key: str) -> None:
         self._flows.pop(key, None)

@@ -12,6 +12,8 @@ from wingbeat.apps.backend import AppId
 
 Json = dict[str, Any]
 
+PUBLIC = "public"
+INTERNAL = "internal"
 HOP = "hop"
 """The listener inside Envoy through which requests for apps without endpoints pass."""
 
@@ -43,6 +45,16 @@ class Target(msgspec.Struct, frozen=True, order=True):
 def typed(kind: str, **fields: Any) -> Json:
     """A message of the given kind where Envoy takes any."""
     return {"@type": f"type.googleapis.com/envoy.{kind}", **fields}
+
+
+def set_header(name: str, value: str) -> Json:
+    return {"header": {"key": name, "value": value}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}
+
+
+def status_is(status: int) -> Json:
+    """A filter for logs and local replies."""
+    value = {"default_value": status, "runtime_key": "unused"}
+    return {"status_code_filter": {"comparison": {"op": "EQ", "value": value}}}
 
 
 def from_file(path: str) -> Json:

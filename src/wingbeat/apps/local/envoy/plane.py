@@ -30,12 +30,16 @@ from wingbeat.apps.local.envoy.cluster_set import ClusterSet
 from wingbeat.apps.local.envoy.clusters import assigned, assignment, cluster
 from wingbeat.apps.local.envoy.limiter import Limiter
 from wingbeat.apps.local.envoy.listeners import ACCESS_LOG, CERTIFICATE, INTERNAL, PUBLIC, listeners
+from wingbeat.apps.local.envoy.lookup import RouteLookup
 from wingbeat.apps.local.envoy.meter import Meter
 from wingbeat.apps.local.envoy.parts import Target
 from wingbeat.apps.local.envoy.process import CLUSTER, MAX_LOG, EnvoyProcess
 from wingbeat.apps.local.envoy.responses import ResponseLog
-from wingbeat.apps.local.envoy.routes import Listener, needs_limiter, table
+from wingbeat.apps.local.envoy.resuming import resume_name
+from wingbeat.apps.local.envoy.route_index import RouteIndex
+from wingbeat.apps.local.envoy.routes import Listener, needs_limiter, resume_table, table
 from wingbeat.apps.local.envoy.sessions import Draining, Pin, load_draining, pins, save_draining
+from wingbeat.apps.local.envoy.working_set import WorkingSet
 from wingbeat.apps.local.wording import port_taken
 from wingbeat.apps.recorder import Recorder
 from wingbeat.supervisor import supervise
@@ -54,7 +58,10 @@ ENDPOINTS = "config.endpoint.v3.ClusterLoadAssignment"
 
 
 class EnvoyDataPlane:
-    """See `SessionDataPlane`. `folder` is for files, `runtime_dir` for sockets, so its path must be short."""
+    """See `SessionDataPlane`. `folder` is for files, `runtime_dir` for sockets, so its path must be short.
+
+    The index and the activator know all apps, and Envoy only the `WorkingSet`. An app with endpoints is always in
+    Envoy, so it is served without a server. Envoy's routes, clusters and endpoints change only under the lock."""
 
     def __init__(
         self, ingress: Ingress, *, folder: Path, runtime_dir: Path, marker: str, logger: Any, max_held: int = MAX_HELD
@@ -66,13 +73,25 @@ class EnvoyDataPlane:
         self._process = EnvoyProcess(folder, runtime_dir / ADMIN_SOCKET, marker, logger)
         self._admin = self._process.admin
         self._limiter = Limiter(folder / "limiter", runtime_dir, marker, logger)
-        self._activator = Activator(
-            self._demand, hop_header=HOP_HEADER, address_header=ADDRESS_HEADER, max_held=max_held
-        )
         self._meter = Meter(self._admin)
         self.recorder = Recorder()
         self._responses = ResponseLog(folder, self._admin, self.recorder)
-        self._list: list[Route] = []
+        self._index = RouteIndex(ingress)
+        self._lookup = RouteLookup(ingress, self._index, self.recorder, self._load_routes)
+        self._activator = Activator(
+            self._demand,
+            hop_header=HOP_HEADER,
+            address_header=ADDRESS_HEADER,
+            max_held=max_held,
+            lookup=self._lookup.answer,
+        )
+        self._working_set = WorkingSet(self._is_busy)
+        self._loaded: set[AppId] = set()
+        """The apps whose routes Envoy has accepted."""
+        self._resumable: set[AppId] = set()
+        """Those among them that are also in the tables for resumed requests."""
+        self._targets: dict[AppId, list[Target]] = {}
+        self._timeouts: dict[str, float] = {}
         self._routes: dict[Target, Route] = {}
         """By each revision that requests may go to."""
         self._ports: dict[Target, tuple[Endpoint, ...]] = {}
@@ -150,8 +169,9 @@ class EnvoyDataPlane:
                     access.replace(access.with_suffix(".old.log"))
                     await self._admin.call("POST", "/reopen_logs")
             try:
+                await self._unload_idle()
                 await self._drop_retired()
-            except (AdminError, DataPlaneError, OSError) as error:
+            except (AdminError, DataPlaneError, DataPlaneUnavailable, OSError) as error:
                 self._log.warning("clusters_kept", error=str(error))
             await asyncio.sleep(FILE_SECONDS)
 
@@ -159,49 +179,101 @@ class EnvoyDataPlane:
 
     async def set_routes(self, routes: Sequence[Route]) -> None:
         async with self._lock:
-            self._list = list(routes)
-            if deleted := self._draining.keys() - {route.app for route in routes}:
+            changed = self._index.update(routes)
+            self._lookup.ready.set()
+            if deleted := {app for app in self._draining if app not in self._index.routes}:
                 self._draining = {app: each for app, each in self._draining.items() if app not in deleted}
                 save_draining(self._folder / DRAINING, self._draining)
+            for app in changed:
+                self._working_set.touch(app)
+            self._update_targets(changed)
+            self._certify()
             await self._reroute()
 
-    async def _reroute(self) -> None:
-        self._routes = {
-            Target(route.app, number): route
-            for route in self._list
-            for number in (*_revisions(route), *self._draining.get(route.app, ()))
-        }
-        main = {route.app: Target(route.app, route.revision).key for route in self._list}
-        successors = {key: main[target.app] for key, target in self._keys.items() if target.app in main}
-        self._keys = {target.key: target for target in self._routes}
-        for target, route in self._routes.items():
+    def _update_targets(self, apps: Collection[AppId]) -> None:
+        """Derive the revisions of these apps again, and tell the activator."""
+        successors = {}
+        for app in apps:
+            route, before = self._index.routes.get(app), self._targets.pop(app, [])
+            for target in before:
+                key = target.key
+                del self._routes[target], self._keys[key], self._timeouts[key]
+            if route is not None:
+                self._add_targets(route)
+            for target in before:
+                if target not in self._routes and route is not None:
+                    successors[target.key] = Target(app, route.revision).key
+                if target not in self._routes and target not in self._written:
+                    self._meter.forget(target.key)
+        self._activator.expect(self._timeouts, successors)
+
+    def _add_targets(self, route: Route) -> None:
+        numbers = dict.fromkeys((*_revisions(route), *self._draining.get(route.app, ())))
+        self._targets[route.app] = [Target(route.app, number) for number in numbers]
+        for target in self._targets[route.app]:
+            key = target.key
+            self._routes[target] = route
+            self._keys[key] = target
+            self._timeouts[key] = self._timeout(target)
             if not self._needs_cluster(route):
                 self._lead(target)
-        timeouts = {key: self._timeout(target) for key, target in self._keys.items()}
-        self._activator.expect(timeouts, successors)
-        self._certify()
-        await self._apply()
-        for target, route in self._routes.items():
+
+    def _routes_of(self, *apps: AppId) -> dict[Target, Route]:
+        return {target: self._routes[target] for app in apps for target in self._targets.get(app, ())}
+
+    async def _reroute(self) -> None:
+        apps, resumable = self._working_set.choose(self._index.routes)
+        self._update_targets(apps)  # Their draining revisions may have changed.
+        await self._apply(apps, resumable)
+        for target, route in self._routes_of(*apps).items():
             if self._needs_cluster(route):
                 self._lead(target)
+
+    def _is_busy(self, app: AppId) -> bool:
+        targets = self._targets[app]
+        if app in self._draining or any(map(self._endpoints_of, targets)):
+            return True
+        keys = [target.key for target in targets]
+        return any(map(self._activator.held, keys)) or self._meter.load(keys, 0).in_flight > 0
+
+    async def _load_routes(self, app: AppId) -> None:
+        """Returns when a request for the app can resume."""
+        self._working_set.look_up(app)  # All lookups that wait for the lock share one update.
+        async with self._lock:
+            self._working_set.look_up(app)
+            if app not in self._resumable:
+                await self._reroute()
+                self._working_set.look_up(app)  # A slow update must not use up the request's time.
+
+    async def _unload_idle(self) -> None:
+        async with self._lock:
+            apps, _ = self._working_set.choose(self._index.routes)
+            if apps != self._loaded:
+                await self._reroute()
 
     async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[Endpoint]) -> None:
         target = Target(app, revision)
         if self._ports.get(target) == tuple(ports):
             return
+        if ports or self._ports.get(target):
+            self._working_set.touch(app)
         self._ports[target] = tuple(ports)
         # Whoever waits goes on now, and not when Envoy has read the files of all apps that wake at the same time.
-        for each, route in self._routes.items():
-            if each.app == app and not (ports and self._needs_cluster(route)):
+        for each, route in self._routes_of(app).items():
+            if not (ports and self._needs_cluster(route)):
                 self._lead(each)
         async with self._lock:
-            if target in self._routes and self._pins_changed(self._routes[target]):
-                await self._apply_routes()  # First, or a session could begin that no route knows.
+            if target in self._routes:
+                if app in self._loaded and self._pins_changed(self._routes[target]):
+                    # First, or a session could begin that no route knows.
+                    await self._apply_routes(self._loaded, self._resumable)
+                elif ports and app not in self._loaded:
+                    await self._reroute()
             # A revision that no route leads to any more is told too: a replica goes when Envoy has let go of it.
-            if target in self._routes or target.name in self._clusters.known:
+            if target in self._written or target.name in self._clusters.known:
                 await self._endpoints_applied({target: self._write_endpoints(target)})
-                for each, route in self._routes.items():
-                    if each.app == app and self._needs_cluster(route):
+                for each, route in self._routes_of(app).items():
+                    if self._needs_cluster(route):
                         self._lead(each)
 
     async def set_draining(
@@ -214,7 +286,8 @@ class EnvoyDataPlane:
             self._draining[app] = {revision: tuple(each) for revision, each in endpoints.items()}
             self._without_streams[app] = frozenset(without_streams)
             save_draining(self._folder / DRAINING, self._draining)
-            if any(route.app == app and self._pins_changed(route) for route in self._list):
+            self._working_set.touch(app)
+            if app in self._index.routes and self._pins_changed(self._index.routes[app]):
                 await self._reroute()
             targets = (Target(app, revision) for revision in {*before, *endpoints})
             known = [target for target in targets if target.name in self._clusters.known and not self._left(target)]
@@ -226,13 +299,12 @@ class EnvoyDataPlane:
         self._callback = callback
 
     def refuse(self, app: AppId, why: str) -> None:
-        for target in self._routes:
-            if target.app == app:
-                self._activator.refuse(target.key, why)
+        for target in self._routes_of(app):
+            self._activator.refuse(target.key, why)
 
     async def load(self, app: AppId, *, fresh: bool = False) -> Load:
         # The streams of a retired revision are no reason to scale its successor.
-        keys = [x.key for x, route in self._routes.items() if x.app == app and x.revision in _revisions(route)]
+        keys = [x.key for x, route in self._routes_of(app).items() if x.revision in _revisions(route)]
         self._meter.watch(keys)
         if fresh or not self._meter.complete:
             with contextlib.suppress(AdminError):
@@ -240,7 +312,9 @@ class EnvoyDataPlane:
         return self._meter.load(keys, sum(self._activator.held(key) for key in keys))
 
     def _demand(self, key: str) -> None:
-        self._callback(self._keys[key].app)
+        app = self._keys[key].app
+        self._working_set.touch(app)
+        self._callback(app)
 
     def _needs_cluster(self, route: Route) -> bool:
         """Whether held requests go on through the revision's cluster, which then has to know the endpoints first.
@@ -281,36 +355,45 @@ class EnvoyDataPlane:
 
     # - files -
 
-    async def _apply(self) -> None:
+    async def _apply(self, apps: set[AppId], resumable: set[AppId]) -> None:
         """New clusters come before the routes that lead to them, and old ones go after."""
+        routes = self._routes_of(*apps)
         versions = {
             target: self._write_endpoints(target)
-            for target in self._routes
+            for target in routes
             if (target not in self._written or target.name in self._retired) and not self._left(target)
         }
-        self._written.update(self._routes)
+        self._written.update(routes)
         clusters = {
             target.name: cluster(target, route, str(self._endpoints_file(target)), self._ingress.nodes)
-            for target, route in self._routes.items()
+            for target, route in routes.items()
         }
-        limited = {target: route for target, route in self._routes.items() if needs_limiter(self._ingress, route)}
+        limited = {target: route for target, route in routes.items() if needs_limiter(self._ingress, route)}
         await self._limiter.add({target.name: clusters[target.name] for target in limited})
         clusters |= {target.name: self._limiter.front_cluster(target, route) for target, route in limited.items()}
         await self._clusters.update(self._clusters.known | clusters)
         await self._endpoints_applied(versions)
-        await self._apply_routes()
+        await self._apply_routes(apps, resumable)
         now = time.monotonic()
         self._retired = {name: self._retired.get(name, now) for name in self._clusters.known.keys() - clusters.keys()}
 
-    async def _apply_routes(self) -> None:
-        current = {route.app: self._pins_of(route) for route in self._list}
-        expected = {}
+    async def _apply_routes(self, apps: set[AppId], resumable: set[AppId]) -> None:
+        routes = [self._index.routes[app] for app in sorted(apps) if app in self._index.routes]
+        resuming = [route for route in routes if route.app in resumable]
+        current = {route.app: self._pins_of(route) for route in routes}
+        tables = []
         for listener in (Listener(PUBLIC, True), Listener(INTERNAL, False)):
-            routes = table(listener, self._ingress, self._list, current)
-            version = self._process.write(f"{listener.name}.json", ROUTES, [routes])
-            expected[f"http.{listener.name}.rds.{listener.name}"] = version
+            tables.append(table(listener, self._ingress, routes, current, self._index))
+            if resumable or self._resumable:
+                tables.append(resume_table(listener, self._ingress, resuming, current, self._index))
+        # If the wait fails, Envoy may have either version.
+        self._loaded, self._resumable = self._loaded & apps, set()
+        expected = {}
+        for each in tables:
+            name = each["name"]
+            expected[f"http.{name}.rds.{name}"] = self._process.write(f"{name}.json", ROUTES, [each])
         await self._process.applied(expected)
-        self._pins = current
+        self._pins, self._loaded, self._resumable = current, apps, resumable
 
     async def _endpoints_applied(self, versions: dict[Target, str]) -> None:
         """Wait for each process that reads these endpoint files."""
@@ -330,13 +413,17 @@ class EnvoyDataPlane:
             self._retired = {name: since for name, since in self._retired.items() if name not in due}
             for target in [each for each in self._written if each.name in due]:
                 self._written.discard(target)
-                self._meter.forget(target.key)
+                if target in self._routes:
+                    self._meter.cluster_removed(target.key)
+                else:
+                    self._meter.forget(target.key)
                 self._endpoints_file(target).unlink(missing_ok=True)
 
     def _write_first(self) -> str:
         """What Envoy needs to be there at its start; routes and clusters may be left of an earlier server. Returns the
         version of the listeners."""
-        for name, kind in ((CLUSTERS, CLUSTER), (f"{PUBLIC}.json", ROUTES), (f"{INTERNAL}.json", ROUTES)):
+        tables = (PUBLIC, INTERNAL, resume_name(PUBLIC), resume_name(INTERNAL))
+        for name, kind in ((CLUSTERS, CLUSTER), *((f"{each}.json", ROUTES) for each in tables)):
             if not (self._folder / name).exists():
                 self._process.write(name, kind, [])
         self._certify()
@@ -347,7 +434,7 @@ class EnvoyDataPlane:
         CertificateError."""
         if not self._ingress.tls:
             return
-        found = self._certificates.current(self._ingress, self._list)
+        found = self._certificates.current(self._ingress, self._index.routes.values())
         if found != self._certificate:
             chain, key = found
             contents = {"certificate_chain": {"inline_string": chain}, "private_key": {"inline_string": key}}

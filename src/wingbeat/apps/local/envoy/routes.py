@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -13,8 +13,11 @@ from wingbeat.apps.local.callers import CALLER_HEADER, OTHER_PROJECT, SANDBOXED,
 from wingbeat.apps.local.dataplane import Ingress, Route, machine_names
 from wingbeat.apps.local.envoy.bootstrap import AGAIN, AGAIN_HEADER
 from wingbeat.apps.local.envoy.filter import ASTRAY, filtered
-from wingbeat.apps.local.envoy.parts import Json, Target, typed
+from wingbeat.apps.local.envoy.parts import Json, Target, set_header, typed
+from wingbeat.apps.local.envoy.resuming import RESUME_HEADERS, lookup_routes, resume_name
+from wingbeat.apps.local.envoy.route_index import NUMERIC_HOST, RouteIndex, serves_numeric_hosts
 from wingbeat.apps.local.envoy.sessions import WITH_SESSIONS, Pin, pinned_routes, weights
+from wingbeat.apps.local.forward_auth import AuthResponse
 from wingbeat.apps.local.wording import KEY_HEADER, NOBODY, stopped_text
 from wingbeat.apps.names import path_of
 
@@ -50,30 +53,48 @@ def needs_limiter(ingress: Ingress, route: Route) -> bool:
     return ingress.workers > 1 and route.max_concurrency > 0
 
 
-def table(door: Listener, ingress: Ingress, routes: Iterable[Route], pins: Pins | None = None) -> Json:
-    """The route table of a listener. A name that two apps claim is routed to the first one."""
-    listener = door  # a released parameter
-    pins = pins or {}
+def table(
+    door: Listener, ingress: Ingress, routes: Iterable[Route], pins: Pins | None = None, index: RouteIndex | None = None
+) -> Json:
+    """The route table of a listener. If `index` has more apps than `routes`, requests for no app are looked up."""
+    listener, routes = door, list(routes)  # `door` is a released parameter
+    index = index or RouteIndex(ingress, routes)
+    unmatched = [_not_found()]
+    if len(index.routes) > len(routes):
+        unmatched = lookup_routes(listener.name, _peer(listener, ingress), _not_found())
+    return _table(listener, ingress, routes, pins or {}, index, unmatched)
+
+
+def resume_table(listener: Listener, ingress: Ingress, routes: list[Route], pins: Pins, index: RouteIndex) -> Json:
+    """For requests that `table` has looked up, and to which it has added its headers."""
+    result = _table(listener, ingress, routes, pins, index, [_not_found()])
+    result["request_headers_to_remove"] += RESUME_HEADERS
+    return result | {"name": resume_name(listener.name), "request_headers_to_add": []}
+
+
+def _table(
+    listener: Listener, ingress: Ingress, routes: list[Route], pins: Pins, index: RouteIndex, unmatched: list[Json]
+) -> Json:
     shown = [route for route in routes if route.public or not listener.public]
-    own = machine_names(ingress)
-    taken = set(own)
     hosts: list[Json] = []
-    for route, revision, names in _names(listener, ingress, shown):
-        free = [name for name in dict.fromkeys(name.lower() for name in names) if name not in taken]
-        taken.update(free)
-        if free:
+    for route in shown:
+        for revision, names in index.hosts(route, public=listener.public).items():
             if revision:
                 to_app = _routes(listener, ingress, route, revision, "/")
             else:
                 to_app = _session_routes(listener, ingress, route, pins, "/")
             guard = _guard(listener, ingress, route)
-            hosts.append({"name": f"{route.app}/{free[0]}", "domains": free, "routes": [*guard, *to_app]})
+            hosts.append({"name": f"{route.app}/{names[0]}", "domains": names, "routes": [*guard, *to_app]})
+    paths = _paths(listener, ingress, shown, pins, index, unmatched)
     hosts += [
-        {"name": "paths", "domains": sorted(own), "matcher": _paths(listener, ingress, shown, pins)},
-        {"name": "others", "domains": ["*"], "matcher": _others(listener, ingress, shown, pins)},
+        {"name": "paths", "domains": sorted(machine_names(ingress)), "matcher": paths},
+        {"name": "others", "domains": ["*"], "matcher": _others(listener, ingress, paths, unmatched)},
     ]
+    forwarded_for = set_header("x-forwarded-for", _peer(listener, ingress)) | {
+        "append_action": "APPEND_IF_EXISTS_OR_ADD"
+    }
     # Callers on the nodes use plain HTTP, and only their tunnel has TLS.
-    tunnelled = [_header("x-forwarded-proto", "http")] if ingress.nodes and not listener.public else []
+    tunnelled = [set_header("x-forwarded-proto", "http")] if ingress.nodes and not listener.public else []
     return {
         "name": listener.name,
         # A copy in each route would make the table half as large again, and Envoy parses it at every deployment.
@@ -86,41 +107,25 @@ def table(door: Listener, ingress: Ingress, routes: Iterable[Route], pins: Pins 
             *([] if listener.public else [CALLER_HEADER]),
         ],
         "response_headers_to_remove": [AGAIN_HEADER],
-        "request_headers_to_add": [_asker(listener, ingress), *tunnelled],
+        "request_headers_to_add": [forwarded_for, *tunnelled],
     }
 
 
-def _asker(listener: Listener, ingress: Ingress) -> Json:
-    """Who asks. Envoy itself would write the machine's address for a client on loopback."""
+def _peer(listener: Listener, ingress: Ingress) -> str:
+    """The format of the address that connected. Envoy itself would write the machine's for a client on loopback."""
     alone = not listener.public or ingress.host == "127.0.0.1"
-    value = "127.0.0.1" if alone else "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"
-    return {"header": {"key": "x-forwarded-for", "value": value}, "append_action": "APPEND_IF_EXISTS_OR_ADD"}
+    return "127.0.0.1" if alone else "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"
 
 
-def _names(listener: Listener, ingress: Ingress, routes: list[Route]) -> Iterator[tuple[Route, int, list[str]]]:
-    """Every host name, with the revision that it leads to: 0 is whichever the app's requests go to."""
-    if listener.public:
-        for route in routes:
-            own = [f"{route.label}.{ingress.base_domain}"] if ingress.base_domain else []
-            yield route, 0, [*own, *route.hosts]
-            for share in route.shares:
-                if share.tag and ingress.base_domain:
-                    yield route, share.revision, [f"{share.tag}-{route.label}.{ingress.base_domain}"]
-        return
-    ends = (f".{ingress.namespace}.svc.cluster.local", f".{ingress.namespace}.svc", f".{ingress.namespace}")
-    for route in routes:
-        yield route, 0, [route.label + end for end in ends]
-    # Who joins the three names finds the app also where that is too long for DNS, and the label another one. These come
-    # last, so that no app takes the name that another one owns.
-    for route in routes:
-        app = route.app
-        yield route, 0, [f"{app.name}-{app.project}-{app.domain}{end}" for end in ends]
+def _not_found() -> Json:
+    return {"match": {"prefix": "/"}, **_says(404, NOBODY)}
 
 
-def _paths(listener: Listener, ingress: Ingress, routes: list[Route], pins: Pins) -> Json:
+def _paths(
+    listener: Listener, ingress: Ingress, routes: list[Route], pins: Pins, index: RouteIndex, unmatched: list[Json]
+) -> Json:
     """Apps by path, under the names of the machine itself; found in a tree, however many there are."""
-    nobody: Json = {"match": {"prefix": "/"}, **_says(404, NOBODY), **(ASTRAY if listener.public else {})}
-    branches = {"/": _branch([nobody])}
+    branches = {"/": _branch([_not_found() | (ASTRAY if listener.public else {})]), "/_app/": _branch(unmatched)}
     for route in routes:
         path = path_of(route.app)
         page = {"name": "accept", "string_match": {"contains": "text/html"}}
@@ -130,22 +135,23 @@ def _paths(listener: Listener, ingress: Ingress, routes: list[Route], pins: Pins
             to_slash,
             *_session_routes(listener, ingress, route, pins, path, exact=True),
         ]
-        branches[path] = _branch([*exact, nobody])
+        # Each copy of `unmatched` takes time to parse, and only an app with a longer name can be behind this path.
+        branches[path] = _branch([*exact, *(unmatched if index.has_longer_path(path) else [_not_found()])])
         branches[f"{path}/"] = _branch(
             [*_guard(listener, ingress, route), *_session_routes(listener, ingress, route, pins, f"{path}/")]
         )
     return {"matcher_tree": {"input": _header_input(":path"), "prefix_match_map": {"map": branches}}}
 
 
-def _others(listener: Listener, ingress: Ingress, routes: list[Route], pins: Pins) -> Json:
+def _others(listener: Listener, ingress: Ingress, paths: Json, unmatched: list[Json]) -> Json:
     """Hosts of no app. An address in numbers is this computer's own, where others may come at all; a name that nobody
     gave it is not, since a page elsewhere may have been made to point here."""
-    nobody = _branch([{"match": {"prefix": "/"}, **_says(404, NOBODY)}])
-    if not listener.public or ingress.host in ("127.0.0.1", "::1", "localhost"):
+    nobody = _branch(unmatched)
+    if not serves_numeric_hosts(ingress, public=listener.public):
         return {"on_no_match": nobody}
-    number = {"safe_regex": {"google_re2": {}, "regex": r"([0-9.]+|\[[0-9a-f:]+\])(:[0-9]+)?"}}
+    number = {"safe_regex": {"google_re2": {}, "regex": NUMERIC_HOST}}
     is_number = {"single_predicate": {"input": _header_input(":authority"), "value_match": number}}
-    by_path = {"predicate": is_number, "on_match": {"matcher": _paths(listener, ingress, routes, pins)}}
+    by_path = {"predicate": is_number, "on_match": {"matcher": paths}}
     return {"matcher_list": {"matchers": [by_path]}, "on_no_match": nobody}
 
 
@@ -213,14 +219,14 @@ def _routes(
     )
     if route.sticky and not limited:
         common["typed_per_filter_config"] |= WITH_SESSIONS
-    more = [_header("x-flyte-user", "%DYNAMIC_METADATA(wingbeat:user)%")] if keys is not None else []
+    more = [set_header("x-flyte-user", "%DYNAMIC_METADATA(wingbeat:user)%")] if keys is not None else []
     if route.cookie and keys is not None:
-        more.append(_header("cookie", route.cookie))
+        more.append(set_header("cookie", route.cookie))
     if bare:
         action["prefix_rewrite"] = "/"
         # Elsewhere `host` says it all, and each header that is written costs a hundredth of a request.
-        more += [_header("x-forwarded-host", "%REQ(:AUTHORITY)%") | {"append_action": "ADD_IF_ABSENT"}]
-        more += [_header("x-forwarded-prefix", bare), _header("x-script-name", bare)]
+        more += [set_header("x-forwarded-host", "%REQ(:AUTHORITY)%") | {"append_action": "ADD_IF_ABSENT"}]
+        more += [set_header("x-forwarded-prefix", bare), set_header("x-script-name", bare)]
     common["request_headers_to_add"] = more
     if route.timeouts.first_byte and not limited:
         action["retry_policy"] = SAFE_RETRIES | {"per_try_timeout": f"{route.timeouts.first_byte:g}s"}
@@ -251,20 +257,21 @@ def _destination(route: Route, revision: int) -> Json:
     return {"weighted_clusters": {"clusters": clusters}}
 
 
+def stopped_response(app: AppId, *, public: bool) -> AuthResponse:
+    headers = {"x-flyte-app-state": "stopped"}
+    if public:
+        return AuthResponse(404, stopped_text(app), headers)
+    return AuthResponse(503, stopped_text(app), headers | {"retry-after": "30"})
+
+
 def _stopped(listener: Listener, app: AppId) -> Json:
-    answer = _says(404 if listener.public else 503, stopped_text(app))
-    answer["response_headers_to_add"] = [_header("x-flyte-app-state", "stopped")]
-    if not listener.public:
-        answer["response_headers_to_add"].append(_header("retry-after", "30"))
-    return answer
+    response = stopped_response(app, public=listener.public)
+    headers = [set_header(name, value) for name, value in response.headers.items()]
+    return _says(response.status, response.text) | {"response_headers_to_add": headers}
 
 
 def _says(status: int, text: str) -> dict[str, Any]:
     return {"direct_response": {"status": status, "body": {"inline_string": text}}}
-
-
-def _header(name: str, value: str) -> Json:
-    return {"header": {"key": name, "value": value}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}
 
 
 forward_attributes(__name__)
