@@ -18,7 +18,7 @@ hold = [sys.executable, "-ISc", "import os, time; x = b'x' * (40 << 20); os.writ
 in_background = ["/bin/sh", "-c", '"$@" &', "sh", *hold]
 subprocess.run(in_background, start_new_session=True)  # a daemon
 subprocess.run(in_background, env={})  # an orphan without the marker
-threading.Thread(target=lambda: subprocess.run(hold, env={}, start_new_session=True)).start()
+threading.Thread(target=lambda: subprocess.run(hold, env={})).start()
 time.sleep(600)
 """
 
