@@ -25,7 +25,7 @@ async def machine(folders):
 async def test_zygotes_are_shared_only_with_the_same_variables_secrets_and_project(lab, machine):
     assert await lab.run(machine, 3, env={"MODE": "a"}) == ["a cold", "a warm", "a warm"]
     assert lab.note == "preloaded networkx"
-    assert await lab.run(machine, 2, "import networkx # edited", env={"MODE": "a"}) == ["a cold", "a warm"]
+    assert await lab.run(machine, 2, "import networkx # edited", env={"MODE": "a"}) == ["a warm", "a warm"]
     assert lab.zygotes() == 2
     assert await lab.run(machine, 2, secret_env={"MODE": "hunter2"}) == ["hunter2 cold", "hunter2 warm"]
     assert await lab.run(machine, 1, secret_env={"MODE": "rotated"}) == ["rotated cold"]

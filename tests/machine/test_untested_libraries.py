@@ -58,7 +58,7 @@ async def test_each_attempt_imports_what_fails_the_trial_and_the_rest_is_preload
     assert await lab.run(machine, 3, top) == ["None cold", "None cold", "None warm"]
     for name, finding in zip(names, FINDINGS.values(), strict=True):
         assert f"(importing {name} {finding})" in lab.note
-    assert await lab.run(machine, 2, f"{top}  # edited") == ["None cold", "None warm"]
+    assert await lab.run(machine, 2, f"os.getpid()\n{top}") == ["None cold", "None warm"]
 
 
 async def test_a_side_effect_of_an_import_happens_once_per_attempt(lab, machine):
@@ -129,7 +129,7 @@ async def test_an_import_that_takes_most_of_an_attempt_is_named(lab, machine):
     lab.install("heavy", "import inner")
     program = "import flyte\nenv = flyte.TaskEnvironment(name='e')\n@env.task\ndef show() -> None:\n    import heavy"
     await machine.launch(spec := lab.spec(files={"tiny_tasks.py": program}))
-    assert (await ended(machine, spec.token)).imports.startswith("importing heavy took 10")
+    assert "in the task's body); importing heavy took 10" in (await ended(machine, spec.token)).imports
 
 
 @pytest.mark.parametrize(

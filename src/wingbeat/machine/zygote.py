@@ -25,6 +25,7 @@ _ROLES = {
     "host": ("forkserver.supervisor", "Zygote"),
     "sandbox": ("sandbox.supervisor", "SandboxZygote"),
     "template": ("sandbox.template", "Template"),
+    "record": ("forkserver.runtime", "RecordingLaunch"),
     "probe": ("sandbox.probe", "Probe"),
 }
 

@@ -35,7 +35,7 @@ from .replay import Preloaded
 from .sdk import Sdk, load
 from .shutdown import Shutdown
 from .startup import WORK_VARIABLE, relocate_image_paths
-from .verifying import Verifier, top_level_modules
+from .verifying import EditVerifier, Verifier, top_level_modules
 
 SCRIPT = "+script"
 """As the first word of a command: the next one is a Python file of Wingbeat's, whose `main(arguments, ready)` is run in
@@ -303,9 +303,23 @@ def watcher_for(zygote: Loaded, request: dict[str, Any], ready: int) -> LoadWatc
         os.chdir(work)
         os._exit(run_fresh(zygote, request))
 
+    def record_afresh(pipe: int) -> None:
+        """See `RecordingLaunch` in runtime.py. The variables may be secret, so they stay out of the command line."""
+        env = dict(request["env"])
+        launch = {"argv": request["argv"], "imports": imports["otherwise"], "path": env.pop("PYTHONPATH", None)}
+        configuration = {**zygote.configuration, "role": "record", "launch": launch, "pipe": pipe}
+        script = os.path.join(os.path.dirname(os.path.dirname(__file__)), "zygote.py")
+        os.set_inheritable(pipe, True)
+        with contextlib.suppress(OSError):  # The command is too long for one argument.
+            os.execve(request["interpreter"], [request["interpreter"], script, json.dumps(configuration)], env)
+        os.close(pipe)
+        restart()
+
     imports = request.get("imports") or {}
+    if zygote.preloaded is not None and "fingerprint" in imports:
+        return EditVerifier(ready, zygote.preloaded, imports, restart, record_afresh)
     if zygote.preloaded is not None:
-        return Verifier(ready, zygote.preloaded, imports.get("later", []), restart, imports.get("filters"))
+        return Verifier(ready, zygote.preloaded, imports, restart)
     if not imports.get("record"):
         return None
     return Recorder(ready, request["env"].get("TMPDIR", ""), imports.get("excluded"), imports.get("untested", False))

@@ -63,6 +63,11 @@ class Interference:
         self._untested.update(name.partition(".")[0] for name in untested)
         self._import_state, self._substitutes = _import_state(), _substitutes()
 
+    def ignore_changes(self) -> None:
+        """Only the SDK has run since the last call."""
+        self._changed()
+        self.after_import((), set())
+
     def _changed(self) -> list[str]:
         settings, loggers, new = self._settings, self._loggers, state.logger_settings(logging.Logger(""))
         self._settings, self._loggers = state.settings(), state.loggers()

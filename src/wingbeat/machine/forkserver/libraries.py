@@ -23,8 +23,8 @@ TESTED = FORK_SAFE | {"botocore", "huggingface_hub", "langchain_core", "langgrap
 """With the parts of them that are separate packages."""
 NEVER = frozenset(("tensorflow", "jax", "grpc", "cupy", "mpi4py", "polars", "gevent", "eventlet"))
 """Not even as a dependency: they do not support forking, whether or not a trial import shows it."""
-PRIVATE_VARIABLES = frozenset({"_MLFLOW_TELEMETRY_SESSION_ID"})
-"""Tested libraries set these to a new value in each process, and no other import reads them."""
+PRIVATE_VARIABLES = frozenset({"_MLFLOW_TELEMETRY_SESSION_ID", "_RJEM_MALLOC_CONF", "_WINGBEAT_LAUNCH"})
+"""MLflow, Polars and the replay hooks change these for themselves, and no preloaded import reads them."""
 _WITHOUT_THREADS = {"JE_ARROW_MALLOC_CONF": "background_thread:false", "ORT_DISABLE_TELEMETRY": "1"}
 _unseeded: weakref.WeakSet[random.Random] = weakref.WeakSet()
 ON_FIRST_USE = {

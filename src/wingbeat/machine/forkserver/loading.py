@@ -1,17 +1,25 @@
-"""Watching a forked task or app from its start until its file is imported, before any task body runs."""
+"""Watching a forked task or app from its start until its file, and the opening of its body, are imported."""
 
 from __future__ import annotations
 
 import contextlib
+import enum
 import importlib
+import itertools
 import json
 import os
-from collections.abc import Callable, Container
+import sys
+from collections.abc import Callable, Container, Iterable
+from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
 from ...sdk import internals
 from ...sdk.modules import LOADERS
-from .libraries import PRIVATE_VARIABLES
+from .fingerprints import UnpackedBundle
+from .libraries import PRIVATE_VARIABLES, TESTED
+from .openings import body_of, opening_of
+from .stamps import module_file, site_folders
+from .tracing import CallTracer
 
 
 class Step(NamedTuple):
@@ -29,14 +37,33 @@ class Step(NamedTuple):
         return self.module.partition(".")[0]
 
 
+class LoadStage(enum.Enum):
+    FILE = enum.auto()
+    INPUTS = enum.auto()
+    """The file is imported, and the SDK prepares the call."""
+    BODY = enum.auto()
+
+
 class LoadWatcher:
-    """Subclasses see each write to the environment, and the end of the load. All patches are undone by then."""
+    """Subclasses see each write to the environment, and the end of the load. `finish` undoes all patches.
+
+    If a subclass `follows_body`, the load extends over the imports that open the task's body. They run where they are
+    written. The load always ends before any other line of the body, and before any of the user's code that precedes it.
+    """
 
     def __init__(self, pipe: int) -> None:
         self._pipe = os.dup(pipe)
         self._pid = os.getpid()
         self.loading = False
         self.patches = contextlib.ExitStack()
+        self.stage = LoadStage.FILE
+        self.body: CodeType | None = None
+        """Of a task that opens with imports, once its file is imported."""
+        self.folder = os.getcwd()
+        self.arguments: dict[str, str] = {}
+        """Each word of the command, with the one that follows it."""
+        self.tracer = CallTracer(self._called)
+        self.patches.callback(self.tracer.stop)
 
     @property
     def active(self) -> bool:
@@ -47,6 +74,7 @@ class LoadWatcher:
         if internals.problem("task preloading" if program == "a0" else "app preloading"):
             self.finish({"cold": "this version of the SDK loads tasks differently"})
             return
+        self.arguments = dict(itertools.pairwise(sys.argv))
         module, names = importlib.import_module(LOADERS[program][0]), LOADERS[program][1]
         for name in names:
             self.patch(module, name, self._load)
@@ -82,8 +110,36 @@ class LoadWatcher:
                 self.failed()
             raise
         if self.active:
-            self.loaded()
+            self.body = body_of(result)
+            if self.follows_body():
+                self.stage = LoadStage.INPUTS
+            else:
+                self.loaded()
         return result
+
+    def _called(self, frame: FrameType) -> Any:
+        if not self.active:
+            self.tracer.stop()
+        elif self.stage is not LoadStage.INPUTS:
+            self.running(frame.f_code)
+        elif frame.f_code is self.body:
+            self.stage, self._opening_end = LoadStage.BODY, opening_of(frame.f_code).end
+            self.entering_body()
+            return self._trace_body
+        else:  # such as the validator of an input
+            self.loaded()
+        return None
+
+    def _trace_body(self, frame: FrameType, event: str, argument: object) -> Any:
+        if event == "line" and frame.f_lasti < self._opening_end:
+            return self._trace_body
+        frame.f_trace = None
+        if self.active:
+            self.loaded()
+        return None
+
+    def bundle(self) -> UnpackedBundle:
+        return UnpackedBundle(self.folder, os.path.basename(self.arguments.get("--tgz", "")))
 
     def finish(self, report: dict[str, Any] | None = None) -> None:
         """The report goes through the zygote to the server."""
@@ -95,6 +151,16 @@ class LoadWatcher:
 
     def starting(self) -> None:
         """The task's file is about to run."""
+
+    def running(self, code: CodeType) -> None:
+        """The tracer has seen a call of the user's code."""
+
+    def follows_body(self) -> bool:
+        """The file is imported. True needs an intact tracer."""
+        return False
+
+    def entering_body(self) -> None:
+        """The task's function is about to run."""
 
     def wrote(self, name: str, value: str | None) -> None:
         raise NotImplementedError
@@ -110,6 +176,16 @@ def transparent(function: Callable[..., Any]) -> Callable[..., Any]:
     """Have tracebacks and the stack levels of warnings skip this function, as they skip the import machinery."""
     function.__code__ = function.__code__.replace(co_filename="<frozen importlib._bootstrap>")
     return function
+
+
+def installed_libraries(modules: Iterable[str]) -> set[str]:
+    """The installed packages among these modules, and the tested libraries that any of them belongs to."""
+    sites, found = tuple(site_folders()), set()
+    for name in modules:
+        package = name.partition(".")[0]
+        if (name == package or package in TESTED) and module_file(sys.modules.get(name)).startswith(sites):
+            found.add(package)
+    return found
 
 
 def filter_name(entry: Any) -> str:

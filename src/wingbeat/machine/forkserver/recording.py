@@ -10,13 +10,17 @@ import traceback
 import warnings
 from collections.abc import Callable, Mapping
 from importlib.machinery import PathFinder
+from types import CodeType
 from typing import Any
 
 from . import libraries
+from .fingerprints import Fingerprint, Progress
 from .interference import Interference
-from .loading import LoadWatcher, Step, enclosing, filter_name, transparent
+from .loading import LoadStage, LoadWatcher, Step, enclosing, filter_name, installed_libraries, transparent
+from .openings import BODY, opening_of, tasks_with_openings
 from .stamps import is_lazy, module_file, site_folders, stamps_of
 from .state import attributes
+from .variables import PER_TASK, watch_reads
 
 
 class Recorder(LoadWatcher):
@@ -44,6 +48,13 @@ class Recorder(LoadWatcher):
         self._importing = ""
         self._unsafe = ""
         """While a library that is never preloaded is being imported: the reason, which holds for its parts too."""
+        self._preloaded: set[str] = set()
+        self._functions: set[tuple[str, str]] = set()
+        self._seen_code: dict[str, set[CodeType]] = {}
+        self._progress = Progress()
+        """At the last import whose preloading depended on the task's code."""
+        self._variables_read: set[str] = set()
+        self._file_steps = 0
 
     def start(self, program: str) -> None:
         # Both the import statement and importlib call this for every module that is not loaded yet.
@@ -61,6 +72,43 @@ class Recorder(LoadWatcher):
     def starting(self) -> None:
         self._interference = Interference(self.patches)
         self.patches.callback(setattr, self, "_interference", None)  # Its snapshots keep objects alive.
+        self.patches.callback(watch_reads(self._variables_read.add))
+        self._bundle = self.bundle()
+        self.tracer.start()
+
+    def _path(self, code: CodeType) -> str:
+        """In the bundle; empty for other code, which `stamps` cover."""
+        path = os.path.normpath(os.path.join(self.folder, code.co_filename))
+        inside = path.startswith(f"{self.folder}/") and not code.co_filename.startswith("<")
+        return path[len(self.folder) + 1 :] if inside else ""
+
+    def running(self, code: CodeType) -> None:
+        if code not in self._seen_code.setdefault(code.co_filename, set()):
+            self._seen_code[code.co_filename].add(code)
+            self._variables_read.update(PER_TASK.intersection(code.co_consts))  # It may read a copy of the environment.
+            if path := self._path(code):
+                self._functions.add((path, code.co_name))
+
+    def _note_progress(self) -> None:
+        stack = traceback.walk_stack(sys._getframe())
+        lines = tuple((self._path(frame.f_code), line) for frame, line in stack if frame.f_code.co_name == "<module>")
+        task = (self._path(self.body), self.body.co_name) if self.body else ("", "")
+        self._progress = Progress(frozenset(self._functions), lines, task)
+
+    def follows_body(self) -> bool:
+        self._file_steps = len(self._steps)
+        if not (self.body and self._interference and self.tracer.intact) or BODY in self._excluded:
+            return False
+        if self.body.co_filename.startswith(("<", *self._installed)):  # The tracer would not see it.
+            return False
+        with self._inspecting, self.tracer.paused():
+            self._interference.before_import()
+        return True
+
+    def entering_body(self) -> None:
+        if self._interference:
+            with self._inspecting:
+                self._interference.ignore_changes()
 
     @transparent
     def _import(self, original: Callable[..., Any], name: str, *args: Any, **kwargs: Any) -> Any:
@@ -69,15 +117,21 @@ class Recorder(LoadWatcher):
             return original(name, *args, **kwargs)
         writes = self._inside.setdefault(thread, [])
         try:
-            library = self._is_library(name)
-            reason = self._refusal(name) if library else ""
-            if library and not reason:
-                before, start = set(sys.modules), time.thread_time()
-                module = original(name, *args, **kwargs)
-                self._seconds += time.thread_time() - start
-                if self._accept(package, sys.modules.keys() - before):
-                    writes[:] = [Step(self._origin(_importer()), name)]
-                return module
+            with self.tracer.paused():
+                library = self._is_library(name)
+                reason = self._refusal(name) if library else ""
+                if library and reason in ("", self._stopped):
+                    self._note_progress()
+                if library and not reason:
+                    before, start = set(sys.modules), time.thread_time()
+                    module = original(name, *args, **kwargs)
+                    self._seconds += time.thread_time() - start
+                    if self._accept(package, sys.modules.keys() - before):
+                        # What the SDK imports for one attempt's inputs, another attempt need not import.
+                        origin = "flyte" if self.stage is LoadStage.INPUTS else self._origin(_importer())
+                        writes[:] = [Step(origin, name)]
+                        self._preloaded |= sys.modules.keys() - before
+                    return module
         finally:
             self._steps += self._inside.pop(thread)  # Unless it is preloaded, a library's writes are the task's.
         known, outer, self._importing = set(self._skipped), self._importing, name
@@ -116,6 +170,8 @@ class Recorder(LoadWatcher):
             return self._unsafe
         if not tested and not self._untested:
             return "not tested; see --preload-libraries"
+        if not tested and self.stage is not LoadStage.FILE:  # It may keep state for the thread that imports it.
+            return "not tested, and imported in the task's body"
         if seen and not self._stopped and (tested or not seen.with_untested):
             with self._inspecting:
                 seen.before_import()
@@ -159,15 +215,32 @@ class Recorder(LoadWatcher):
         if steps is self._steps:
             self._stopped = self._stopped or self._excluded.get(f"${name}", "")
 
+    def _fingerprint(self) -> Fingerprint | None:
+        if not self.tracer.intact or self._variables_read & PER_TASK or "--tgz" not in self.arguments:
+            return None
+        with self.tracer.paused():
+            return self._bundle.fingerprint(self._progress, {file for file, _ in self._functions.copy()})
+
     def loaded(self) -> None:
         end = max((at + 1 for at, step in enumerate(self._steps) if step.module), default=0)
-        own = self._own(sys.modules.keys() - self._before)
+        body_steps = max(0, end - self._file_steps)
+        later = self._steps[end:] if body_steps else self._steps[end : self._file_steps]
+        fingerprint = self._fingerprint() if end else None
+        self.tracer.stop()
+        imported = sys.modules.keys() - self._before
+        own = self._own(imported)
         paths = (*own.values(), *(os.path.abspath(entry) for entry in sys.path if isinstance(entry, str)))
         stdlib = os.path.dirname(os.__file__)
         self.finish(
             {
                 "steps": self._steps[:end],
-                "later": [step.variable for step in self._steps[end:]],
+                "later": [step.variable for step in later],
+                "body_steps": body_steps,
+                "opening": opening_of(self.body).imports if self.body else [],
+                "tasks_with_openings": tasks_with_openings(self.arguments.get("mod", "")),
+                "reads_task": bool(self._variables_read & PER_TASK),
+                "fingerprint": fingerprint,
+                "not_preloaded": sorted(installed_libraries(imported - self._preloaded)),
                 "skipped": self._skipped,
                 "seconds": self._seconds if end else 0,
                 "excluded": self._newly_excluded,

@@ -13,16 +13,16 @@ import traceback
 from collections.abc import Collection
 from typing import Any, NamedTuple
 
-from ...sdk import type_plugins
+from ...sdk import ports, type_plugins
 from ..system import host
 from .caches import cache_entry_points, cache_parsers, cache_protocol_members
-from .child import SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr
+from .child import SDK_PROGRAMS, Environment, exit_after, needs_fresh_interpreter, reopen_stderr, run_program
 from .loading import enclosing
 from .replay import Excluded, Preloaded
 from .sdk import Sdk, Unforkable, adapt, load
 from .shutdown import Shutdown
 from .stamps import site_folders, stamps_of
-from .startup import StartupHooks
+from .startup import StartupHooks, initial_variables
 from .variables import watch_reads
 
 
@@ -132,6 +132,21 @@ class Runtime:
         if why := f"the environment sets {variable}" if variable else fork_problem:
             return Start(True, False, f"started with a fresh interpreter, because {why}", program == "a0")
         return Start(True, True, "", program == "a0" and not self.sdk.reports_ready)
+
+
+class RecordingLaunch(Runtime):
+    """A launch that left a warm zygote because its edited code does not fit it.
+
+    It loads the SDK exactly as a zygote does, so that what it records holds for forks, and then runs its task."""
+
+    def run(self) -> None:
+        launch, pipe = self.configuration["launch"], self.configuration["pipe"]
+        os.set_inheritable(pipe, False)
+        env = {os.fsdecode(name): os.fsdecode(value) for name, value in initial_variables().items()}
+        if launch["path"] is not None:
+            env["PYTHONPATH"] = launch["path"]
+        ports.install()
+        exit_after(lambda: run_program(self, {**launch, "env": env, "interpreter": sys.executable}, True, pipe))
 
 
 def versions(interpreter: str) -> tuple[str, str]:

@@ -43,7 +43,9 @@ class StartupHooks:
         with open(variables.__file__) as file:
             argv = [sys.executable, "-S", "-c", _PROGRAM, file.read()]
         nothing = subprocess.DEVNULL
-        self._probe = subprocess.Popen(argv, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing, env=_initial())
+        self._probe = subprocess.Popen(
+            argv, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing, env=initial_variables()
+        )
 
     def wait(self) -> None:
         assert self._probe.stdout is not None
@@ -52,7 +54,7 @@ class StartupHooks:
             self.read = {name for name in read if not name.startswith(_OURS)}
 
 
-def _initial() -> dict[bytes, bytes]:
+def initial_variables() -> dict[bytes, bytes]:
     """This process's variables before the hooks ran, where the system shows them."""
     try:
         with open("/proc/self/environ", "rb") as file:

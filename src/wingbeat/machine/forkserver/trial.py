@@ -2,7 +2,7 @@
 
 A module cannot be forked if its import leaves a thread, a process or an open file. It must not be shared if its import
 reads something that differs between attempts, or has an effect that each attempt should have. Tested libraries are
-exempt from the second rule: `libraries.reseed` renews what they keep.
+exempt from the second rule, unless they read a variable that names the attempt: `libraries.reseed` renews the rest.
 """
 
 from __future__ import annotations
@@ -25,8 +25,10 @@ from .loading import Step, enclosing, transparent
 from .probes import Probes
 from .sdk import Unforkable
 from .stamps import content_stamp
+from .variables import PER_ATTEMPT
 
 _THREAD_EXIT_SECONDS = 1.0
+_NEVER_EXEMPT = frozenset(f"reads {name}" for name in PER_ATTEMPT - {"TMPDIR"})
 
 
 def _unnamed_file(folder: str) -> int:
@@ -159,7 +161,7 @@ class _Observer:
 
     def _found(self, what: str, *, unforkable: bool = False) -> bool:
         package = next((_package(name) for name in reversed(self._stack) if not _is_stdlib(name)), "")
-        return self._exclude(f"importing {package} {what}", unforkable=unforkable)
+        return self._exclude(f"importing {package} {what}", unforkable=unforkable or what in _NEVER_EXEMPT)
 
     def _side_effect(self, what: str) -> None:
         """Ends the trial before it happens."""

@@ -6,7 +6,10 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-PER_ATTEMPT = frozenset(
+PER_TASK = frozenset(
+    {"FLYTE_INTERNAL_TASK_NAME", "FLYTE_INTERNAL_TASK_VERSION", "FLYTE_INTERNAL_NAME", "FLYTE_INTERNAL_VERSION"}
+)
+PER_ATTEMPT = PER_TASK | frozenset(
     {"ACTION_NAME", "RUN_NAME", "FLYTE_ATTEMPT_NUMBER", "FLYTE_INTERNAL_EXECUTION_ID", "_U_RUN_BASE", "TMPDIR"}
     | {"WINGBEAT_TOKEN", "_WINGBEAT_LAUNCH"}
 )

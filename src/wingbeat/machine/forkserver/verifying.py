@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import json
 import os
 import pkgutil
 import sys
@@ -11,7 +12,9 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from .loading import LoadWatcher, Step, filter_name, transparent
+from .fingerprints import Fingerprint
+from .loading import LoadStage, LoadWatcher, Step, filter_name, installed_libraries, transparent
+from .openings import BODY, opening_of, tasks_with_openings
 from .replay import Effect, Preloaded, apply, set_filters
 from .stamps import content_stamp
 
@@ -27,24 +30,25 @@ def _absolute(name: str, package: str | None, level: int) -> str:
 
 class Verifier(LoadWatcher):
     """A library cannot be imported twice in one process. So if the task's file departs from the recording, the process
-    restarts as a fresh interpreter. Only the top of the file has run by then."""
+    restarts as a fresh interpreter. Only module-level code and imports have run by then."""
 
     def __init__(
         self,
         pipe: int,
         preloaded: Preloaded,
-        later: list[str],
+        recording: dict[str, Any],
         restart: Callable[[], None],
-        filters: list[str] | None = None,
     ) -> None:
-        """`later` names the variables that the file sets after its last library import, to any value.
-        `filters` names the recorded warning filters: a library may add fewer when it sees those of the file."""
+        """`recording` is from `Profile.expectations` in machine/pool/profiles.py."""
         super().__init__(pipe)
         self._preloaded = preloaded
         self._pending = deque(preloaded.effects)
-        self._later = deque(later)
+        self._later = deque(recording.get("later", ()))
         self._restart = restart
-        self._filters = filters
+        self._filters = recording.get("filters")
+        self._opening = recording.get("opening")
+        self._held: int = recording.get("body_steps", 0)
+        """So many steps at the end wait until the file is imported."""
         self._imported: set[str] = set()
         self._unchecked: list[Step] = []
         self._applying = False
@@ -86,7 +90,10 @@ class Verifier(LoadWatcher):
 
     def _advance(self, reached: Callable[[Step], bool]) -> None:
         """Redo the effects of the next steps, as far as the file has reached them."""
-        while self._pending and ((step := self._pending[0].step).origin in self._preloaded.origins or reached(step)):
+        while len(self._pending) > self._held:
+            step = self._pending[0].step
+            if step.origin not in self._preloaded.origins and not reached(step):
+                return
             self._redo(self._pending.popleft())
 
     def _redo(self, effect: Effect) -> None:
@@ -121,6 +128,19 @@ class Verifier(LoadWatcher):
     def starting(self) -> None:
         self._check_files()
 
+    def follows_body(self) -> bool:
+        if not self._held:
+            return False
+        self._advance(lambda step: step.package in self._imported)
+        if len(self._pending) > self._held:
+            return False
+        self.stage, self._held = LoadStage.INPUTS, 0
+        self.tracer.start()
+        if not (self.body and self.tracer.intact and opening_of(self.body).imports == self._opening):
+            self._give_up("the imports in the task's body differ between attempts")
+        self._advance(lambda _: False)
+        return True
+
     def _catch_up(self) -> None:
         """The file must have imported the same libraries as in the recording up to here."""
         self._advance(lambda step: step.package in self._imported)
@@ -138,23 +158,82 @@ class Verifier(LoadWatcher):
             step = self._pending.popleft().step
             same = (step.variable, step.value) == (name, value)
         else:
-            same = bool(self._later) and self._later.popleft() == name
+            same = self._may_set_later(name)
         if not same:
             self._give_up(f"the task's file sets {name} differently between attempts")
         self._advance(lambda _: False)
 
+    def _may_set_later(self, name: str) -> bool:
+        return bool(self._later) and self._later.popleft() == name
+
     def loaded(self) -> None:
+        if self.stage is LoadStage.INPUTS and self._pending:
+            self._give_up("the task's own code runs while its inputs are read")
         self._catch_up()
         if unset := [*(each.step.variable for each in self._pending), *self._later]:
             self._give_up(f"the task's file sets {unset[0]} differently between attempts")
         added = [entry for entry in sys.path if isinstance(entry, str) and entry not in self._path]
         if shadowed := top_level_modules(added) & self._preloaded.packages:
             self._give_up(f"the task has its own {min(shadowed)}")
-        self.finish()
+        self.finish(self._report())
+
+    def _report(self) -> dict[str, Any] | None:
+        return None
 
     def failed(self) -> None:
         self._give_up("the task's file failed to import")
 
     def _give_up(self, reason: str, **more: object) -> None:
+        if self.stage is not LoadStage.FILE:  # The imports at the top of the file can still be preloaded.
+            more.setdefault("excluded", {BODY: reason})
         self.finish({"cold": reason, "restarted": True, **more})
         self._restart()
+
+
+class EditVerifier(Verifier):
+    """Follows the recording of another version of the code bundle.
+
+    None of the bundle's code runs here unless it has the recorded fingerprint. What follows the last preloaded import
+    may then differ in any way. The report is an `EditReport` of machine/pool/profiles.py.
+    """
+
+    def __init__(
+        self,
+        pipe: int,
+        preloaded: Preloaded,
+        recording: dict[str, Any],
+        restart: Callable[[], None],
+        record_afresh: Callable[[int], None],
+    ) -> None:
+        """`record_afresh` replaces the process with one that reports to the given pipe."""
+        super().__init__(pipe, preloaded, {**recording, "later": ()}, restart)
+        self._record_afresh = record_afresh
+        self._fingerprint = Fingerprint(*recording["fingerprint"])
+        self._not_preloaded = set(recording["not_preloaded"])
+        self._modules = set(sys.modules)
+        self._set_later: list[str] = []
+
+    def starting(self) -> None:
+        if not self.bundle().matches(self._fingerprint) or self._has_configuration():
+            os.write(self._pipe, json.dumps({"edit": {"fits": False}}).encode() + b"\n")
+            self._record_afresh(self._pipe)
+        super().starting()
+
+    def _has_configuration(self) -> bool:
+        """Whether the bundle has a file that an import has looked for in vain, such as `matplotlibrc`."""
+        paths = (path for each in self._preloaded.files.values() for path in each)
+        return any(content_stamp(path) for path in paths if not os.path.isabs(path))
+
+    def _may_set_later(self, name: str) -> bool:
+        self._set_later.append(name)
+        return True
+
+    def _report(self) -> dict[str, Any]:
+        added = installed_libraries(sys.modules.keys() - self._modules) - self._not_preloaded
+        opening = opening_of(self.body).imports if self.body else []
+        tasks = tasks_with_openings(self.arguments.get("mod", ""))
+        fits = not added and not (self._opening and opening != self._opening)
+        return {"edit": {"fits": fits, "later": self._set_later, "tasks_with_openings": tasks}}
+
+    def failed(self) -> None:
+        self.finish()  # The same code has imported the libraries before, so the error is the edit's.

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
+from wingbeat.machine.forkserver.fingerprints import Fingerprint
 from wingbeat.machine.forkserver.libraries import FORK_SAFE, TESTED
 from wingbeat.machine.forkserver.loading import Step
+from wingbeat.machine.forkserver.openings import BODY
 
 MAX_RESTARTS = 2
 MAX_REVISIONS = 8
@@ -13,11 +17,21 @@ WORTHWHILE_SECONDS = 0.05
 """Untested libraries get a warm zygote only if importing them takes this much CPU time."""
 
 
+class EditReport(msgspec.Struct):
+    """See `EditVerifier` in forkserver/verifying.py."""
+
+    fits: bool
+    """Whether the profile of an earlier version of the bundle describes this one too."""
+    later: tuple[str, ...] = ()
+    tasks_with_openings: tuple[str, ...] = ()
+
+
 class Profile(msgspec.Struct, kw_only=True):
     """See `Recorder` in forkserver/recording.py."""
 
     steps: tuple[Step, ...] = ()
     later: tuple[str, ...] = ()
+    """The variables that the file sets after the last step, to any value."""
     skipped: dict[str, str] = {}
     """Packages that each attempt imports, with the reason."""
     own: frozenset[str] = frozenset()
@@ -39,6 +53,21 @@ class Profile(msgspec.Struct, kw_only=True):
     """The attempt restarted because a file that the zygote had read has changed."""
     revisions: int = 0
     """How often new exclusions have made a recording obsolete."""
+    opening: tuple[str, ...] = ()
+    """The imports that open the task's body."""
+    body_steps: int = 0
+    """How many of the steps follow the import of the file."""
+    tasks_with_openings: tuple[str, ...] = ()
+    reads_task: bool = False
+    """The file reads the name or version of the task."""
+    fingerprint: Fingerprint | None = None
+    """Without one, the profile holds for no other version of the bundle."""
+    not_preloaded: tuple[str, ...] = ()
+    """Like `skipped`, with their dependencies."""
+
+    def expectations(self) -> dict[str, Any]:
+        """What a fork of the warm zygote checks itself against, besides the steps."""
+        return {"later": self.later, "filters": self.filters, "opening": self.opening, "body_steps": self.body_steps}
 
     @property
     def worthwhile(self) -> bool:
@@ -75,7 +104,11 @@ class Profile(msgspec.Struct, kw_only=True):
         else:
             self.confirmed = True
             varying = [step for step in set(self.steps) ^ set(earlier.steps) if step.variable]
-            if names := {step.variable for step in varying if not step.origin}:
+            names = {step.variable for step in varying if not step.origin}
+            if names and self.body_steps:  # The imports at the top of the file may precede it.
+                self.excluded[BODY] = f"the task's file sets {min(names)} differently between attempts"
+                self.revise(self.excluded[BODY])
+            elif names:
                 self.cold = (
                     f"the task's file sets {min(names)} differently between attempts; "
                     "give it a fixed value or set it below the imports"
@@ -100,4 +133,6 @@ class Profile(msgspec.Struct, kw_only=True):
         ]
         if groups:
             parts.append(f"imported by each attempt: {', '.join(groups)}")
+        if BODY in self.excluded and not self.cold:
+            parts.append(f"imports in the body not preloaded: {self.excluded[BODY]}")
         return "; ".join(parts)
