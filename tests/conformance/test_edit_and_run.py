@@ -100,7 +100,7 @@ def play(start_server, folder, seeds, rounds):
                 parts[name] = rng.choice([text for text in HARMLESS[name] if text != parts[name]])
             edited = compare(parts)
             for action in forking.actions(edited):
-                explanation = forking.wingbeat("why", f"{edited}/{action['name']}").flat
+                explanation = forking.wingbeat("why", f"{edited}/{action['id']}").flat
                 assert "preloaded numpy" in explanation and "restarted" not in explanation, parts
             name = rng.choice(sorted(AT_IMPORT))
             compare(parts | {name: rng.choice(AT_IMPORT[name][1:])})

@@ -34,10 +34,10 @@ def survives(folder, progress, old, new, files=FILES):
     assert any(old in text for text in files.values())
     for name, text in files.items():
         (folder / name).write_text(text)
-    fingerprint = UnpackedBundle(str(folder), "").fingerprint(progress, {"flow.py", "helper.py"})
+    fingerprint = UnpackedBundle(str(folder), "code.tar.gz").fingerprint(progress, {"flow.py", "helper.py"})
     for name, text in files.items():
         (folder / name).write_text(text.replace(old, new))
-    return UnpackedBundle(str(folder), "").matches(fingerprint)
+    return UnpackedBundle(str(folder), "code.tar.gz").matches(fingerprint)
 
 
 @pytest.mark.parametrize(

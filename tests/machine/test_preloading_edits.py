@@ -48,7 +48,7 @@ async def test_an_added_import_is_preloaded_and_module_level_code_runs_once(lab,
     assert await lab.run(machine, 2, f"\n{count}import networkx\nos.environ['MODE'] = 'late'") == ["None warm"] * 2
     assert await lab.run(machine, 3, f"{count}import networkx\nimport sympy") == ["None warm", "None cold", "None warm"]
     assert lab.note == "preloaded networkx, sympy"
-    assert await lab.run(machine, 2, f"{count}import networkx") == ["None cold", "None warm"]
+    assert await lab.run(machine, 2, f"{count}import networkx  # alone") == ["None cold", "None warm"]
     assert (lab.root / "count").read_text() == "x" * 8
 
 
@@ -84,7 +84,7 @@ async def test_an_edit_borrows_nothing_from_another_user_project_or_secret(lab, 
 @pytest.mark.parametrize("variable", ["FLYTE_INTERNAL_TASK_NAME", "FLYTE_INTERNAL_VERSION"])
 async def test_a_library_that_reads_the_tasks_variables_is_imported_by_each_attempt(lab, machine, variable):
     lab.install("networkx", f"{LIBRARY}MODE = os.getenv('{variable}')")
-    for value in "abc":
+    for value in "aabc":
         assert await lab.run(machine, 1, env={variable: value}) == [f"{value} cold"]
     assert f"importing networkx reads {variable}" in lab.note
 

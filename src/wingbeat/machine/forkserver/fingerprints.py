@@ -61,11 +61,13 @@ class UnpackedBundle:
     """The files in a task's working folder. Create it before the task's code runs, which may add others."""
 
     def __init__(self, folder: str, archive: str) -> None:
+        """The SDK leaves the `archive` there too, with markers that contain its name."""
         self._folder = folder
         self._files: list[str] = []
         for parent, folders, names in os.walk(folder, followlinks=True):
             folders[:] = [name for name in folders if name != "__pycache__"]
-            self._files += [os.path.join(parent, name)[len(folder) + 1 :] for name in names if name != archive]
+            kept = (name for name in names if archive not in name)
+            self._files += [os.path.join(parent, name)[len(folder) + 1 :] for name in kept]
             if len(self._files) > MAX_FILES:
                 break
 

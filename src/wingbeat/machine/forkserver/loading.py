@@ -139,7 +139,7 @@ class LoadWatcher:
         return None
 
     def bundle(self) -> UnpackedBundle:
-        return UnpackedBundle(self.folder, os.path.basename(self.arguments.get("--tgz", "")))
+        return UnpackedBundle(self.folder, os.path.basename(self.arguments["--tgz"]))
 
     def finish(self, report: dict[str, Any] | None = None) -> None:
         """The report goes through the zygote to the server."""

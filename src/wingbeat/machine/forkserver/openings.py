@@ -34,10 +34,13 @@ def is_standard(module: str) -> bool:
 
 def opening_of(code: CodeType) -> Opening:
     allowed = _WITHOUT_EFFECT | {"IMPORT_NAME", "IMPORT_FROM"}
-    instructions = dis.get_instructions(code)
-    end = next((each.offset for each in instructions if each.opname not in allowed), len(code.co_code))
-    if end < len(code.co_code):
-        end = max((offset for offset, _ in dis.findlinestarts(code) if offset <= end), default=0)
+    other = next((each for each in dis.get_instructions(code) if each.opname not in allowed), None)
+    if other is None:
+        end = len(code.co_code)
+    elif other.opname == "JUMP_FORWARD":  # The end of a `try` block.
+        end = other.offset
+    else:
+        end = max((offset for offset, _ in dis.findlinestarts(code) if offset <= other.offset), default=0)
     imports, constants = [], []
     for instruction in itertools.takewhile(lambda each: each.offset < end, dis.get_instructions(code)):
         if instruction.opname.startswith("LOAD_"):

@@ -20,7 +20,7 @@ from .loading import LoadStage, LoadWatcher, Step, enclosing, filter_name, insta
 from .openings import BODY, opening_of, tasks_with_openings
 from .stamps import is_lazy, module_file, site_folders, stamps_of
 from .state import attributes
-from .variables import PER_TASK, watch_reads
+from .variables import PER_TASK, TASK_VERSIONS, watch_reads
 
 
 class Recorder(LoadWatcher):
@@ -54,6 +54,7 @@ class Recorder(LoadWatcher):
         self._progress = Progress()
         """At the last import whose preloading depended on the task's code."""
         self._variables_read: set[str] = set()
+        self._depends_on_version = False
         self._file_steps = 0
 
     def start(self, program: str) -> None:
@@ -73,7 +74,7 @@ class Recorder(LoadWatcher):
         self._interference = Interference(self.patches)
         self.patches.callback(setattr, self, "_interference", None)  # Its snapshots keep objects alive.
         self.patches.callback(watch_reads(self._variables_read.add))
-        self._bundle = self.bundle()
+        self._bundle = self.bundle() if "--tgz" in self.arguments and "mod" in self.arguments else None
         self.tracer.start()
 
     def _path(self, code: CodeType) -> str:
@@ -94,6 +95,7 @@ class Recorder(LoadWatcher):
         lines = tuple((self._path(frame.f_code), line) for frame, line in stack if frame.f_code.co_name == "<module>")
         task = (self._path(self.body), self.body.co_name) if self.body else ("", "")
         self._progress = Progress(frozenset(self._functions), lines, task)
+        self._depends_on_version = not self._variables_read.isdisjoint(TASK_VERSIONS)
 
     def follows_body(self) -> bool:
         self._file_steps = len(self._steps)
@@ -216,7 +218,7 @@ class Recorder(LoadWatcher):
             self._stopped = self._stopped or self._excluded.get(f"${name}", "")
 
     def _fingerprint(self) -> Fingerprint | None:
-        if not self.tracer.intact or self._variables_read & PER_TASK or "--tgz" not in self.arguments:
+        if not self.tracer.intact or self._depends_on_version or self._bundle is None:
             return None
         with self.tracer.paused():
             return self._bundle.fingerprint(self._progress, {file for file, _ in self._functions.copy()})

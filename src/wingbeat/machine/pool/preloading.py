@@ -23,7 +23,7 @@ from wingbeat.machine.forkserver.loading import enclosing
 from wingbeat.machine.forkserver.openings import BODY
 from wingbeat.machine.forkserver.stamps import changed
 from wingbeat.machine.forkserver.variables import PER_ATTEMPT as PER_ATTEMPT
-from wingbeat.machine.forkserver.variables import PER_TASK
+from wingbeat.machine.forkserver.variables import TASK_NAMES, TASK_VERSIONS
 from wingbeat.machine.pool.learned import Learned
 from wingbeat.machine.pool.profiles import MAX_RESTARTS as MAX_RESTARTS
 from wingbeat.machine.pool.profiles import EditReport
@@ -306,7 +306,7 @@ def _lookup(spec: LaunchSpec, env: dict[str, str], sandbox: Scope | None) -> _Lo
         return None
     resolver = argv[argv.index("--resolver") :] if "--resolver" in following else ()
     bundle = tuple(following.get(name) for name in ("--tgz", "--pkl", "--version"))
-    identity = tuple(env.get(name) for name in sorted(PER_TASK))
+    names, versions = tuple(map(env.get, TASK_NAMES)), tuple(map(env.get, TASK_VERSIONS))
     shared = frozenset(item for item in env.items() if item[0] not in PER_ATTEMPT)
     scope = (spec.action.org, spec.action.project, spec.action.domain)
     recipe = Recipe(spec.interpreter, spec.preload, scope, shared, sandbox=sandbox)
@@ -322,10 +322,11 @@ def _lookup(spec: LaunchSpec, env: dict[str, str], sandbox: Scope | None) -> _Lo
         return _Place(key, (program, spec.files, lasting, secret_files, recipe))
 
     if resolver[2::2] != ("mod", "instance"):  # Only the default resolver is known to do nothing but import a file.
-        only = place((resolver, bundle, identity), None)
+        only = place((resolver, bundle, names, versions), None)
         return _Lookup("", only, only, only)
-    of_file = place((resolver[:-1], spec.user), bundle)
-    return _Lookup(resolver[-1], of_file, place((resolver, spec.user), (bundle, identity)), of_file)
+    source = (spec.user, "--tgz" in following)
+    of_file = place((resolver[:-1], source), bundle)
+    return _Lookup(resolver[-1], of_file, place((resolver, names, source), (bundle, versions)), of_file)
 
 
 def _digest(*parts: object) -> str:
