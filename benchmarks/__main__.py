@@ -65,6 +65,7 @@ PROGRAMS = (
     "namespaces",
     "cluster",
     "slurm",
+    "slurm_job",
     "slurm_pending",
     "slurm_apps",
     "peers",

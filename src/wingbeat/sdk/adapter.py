@@ -3,17 +3,21 @@
 - other scripts call `load()` to import Wingbeat's modules;
 - a process that has the SDK calls `install()` or `require()`;
 - `python adapter.py a0 --inputs ...` does so and runs the SDK's own command in the same process.
+  With `--optimize` before `a0`, the task starts and ends with the savings of a zygote's fork.
 """
 
 from __future__ import annotations
 
+import atexit
+import contextlib
+import gc
 import importlib
 import importlib.machinery
 import importlib.util
 import os
 import signal
 import sys
-from collections.abc import MutableMapping
+from collections.abc import Callable, MutableMapping
 from pathlib import Path
 from typing import Any
 
@@ -58,14 +62,35 @@ def main(argv: list[str]) -> None:
     if os.getpid() == 1:
         # In a container: the kernel drops the signals that process 1 does not handle.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
+    optimize = argv[0] == "--optimize"
+    if optimize:
+        argv = argv[1:]
     name = argv[0]
     found = [point for point in entry_points(group="console_scripts") if point.name == name]
     if not found:
         sys.exit(f"wingbeat: {sys.executable} has no command {name!r}; install the SDK there: pip install flyte")
     sys.argv = argv
-    require()
-    extend_to_children(os.environ)
-    sys.exit(found[0].load()())
+    with load("sdk.optimizations").starting_one_task(own_folder=True) if optimize else contextlib.nullcontext():
+        require()
+        extend_to_children(os.environ)
+        command = found[0].load()
+    sys.exit(_with_quick_exit(command) if optimize else command())
+
+
+def _with_quick_exit(command: Callable[[], Any]) -> Any:
+    """After a success, finalize the interpreter only if the task has left something that depends on it."""
+    shutdown = load("machine.forkserver.shutdown").Shutdown()
+    try:
+        return command()
+    except SystemExit as end:
+        if end.code not in (None, 0):
+            raise
+    atexit.unregister(gc.unfreeze)  # `Shutdown` takes the objects that are not frozen for the task's.
+    shutdown.run(0)
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(Exception):  # The task may have closed or replaced it.
+            stream.flush()
+    os._exit(0)
 
 
 if __name__ == "__main__":

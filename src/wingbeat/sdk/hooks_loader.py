@@ -7,6 +7,8 @@ import zlib
 from importlib import import_module
 from typing import Any
 
+from .optimizations import starting_one_task
+
 HOOKS_VARIABLE = "_WINGBEAT_HOOKS"
 """The SHA-256 digest and the URI of the hooks' `bundle.library`, with a space between them."""
 
@@ -41,6 +43,7 @@ def install() -> None:
 
 
 if __name__ == "__main__":
-    install()
+    with starting_one_task(own_folder=False):
+        install()
     del sys.argv[0]
     import_module("flyte._bin.runtime").main()

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from . import launcher, links, queues, resident, unpickling
+from . import launcher, links, optimizations, queues, resident, unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
-from .client.internals import LOGIN, PLAIN_HTTP
+from .client.internals import LOGIN
 from .masking import NEEDS as MASKING_NEEDS
 from .modules import ERROR_CONVERTERS, LOADERS, PROGRAMS
 from .needs import installed as installed
@@ -38,7 +38,6 @@ def _loaders(program: str) -> tuple[str, ...]:
     return tuple(f"def {module}:{name}" for name in names)
 
 
-_CONTROLLER = "flyte._internal.controllers.remote._core:Controller"
 FEATURES = {
     "storage folder": Feature(
         (
@@ -128,23 +127,7 @@ FEATURES = {
     ),
     "task preloading": Feature(_loaders("a0"), "every task imports its libraries itself"),
     "app preloading": Feature(_loaders("fserve"), "every app replica imports its libraries itself"),
-    "plain HTTP without TLS set-up": Feature(PLAIN_HTTP, "tasks start more slowly"),
-    "service clients on first use": Feature(
-        ("def flyte.remote._client.controlplane:ClientSet(session_cfg)!",), "tasks start more slowly"
-    ),
-    "controller thread on first use": Feature(
-        (
-            f"def {_CONTROLLER}(client_coro)",
-            f"attribute {_CONTROLLER}._client_coro",
-            f"def {_CONTROLLER}._start(self)!",
-            f"def {_CONTROLLER}._run_coroutine_in_controller_thread(self,coro)!",
-            f"async {_CONTROLLER}.watch_for_errors(self)!",
-            f"async {_CONTROLLER}._finalize_parent_action",
-            f"async {_CONTROLLER}.stop",
-            "def,async flyte._internal.runtime.entrypoints:load_and_run_task",  # Or that thread signals the start.
-        ),
-        "tasks start more slowly",
-    ),
+    **{name: Feature(needs, "tasks start more slowly") for name, needs in optimizations.NEEDS.items()},
     "type plugins on first use": Feature(
         (
             "def flyte.types:_load_custom_type_transformers()!",
@@ -155,15 +138,7 @@ FEATURES = {
         ),
         "every task imports the libraries of all installed type plugins",
     ),
-    "configuration without git": Feature(
-        ("def flyte.config._reader:_config_path_from_git_root()!",), "tasks start more slowly"
-    ),
-    "unpacking without tar": Feature(
-        ("async flyte._code_bundle.bundle:_extract_tar(archive,dest)!",), "tasks start more slowly"
-    ),
-    "app definition without source lookup": Feature(
-        ("def flyte.app._app_environment:inspect.getframeinfo",), "apps start more slowly"
-    ),
+    "app definition without source lookup": Feature(optimizations.APP_NEEDS, "apps start more slowly"),
 }
 FEATURES.update((name, Feature(*row)) for name, row in CLIENT_FEATURES.items())
 

@@ -9,6 +9,13 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
+PLAIN_HTTP = (
+    "async flyte.remote._client.auth._session:_resolve_tls_ca_cert(endpoint,insecure)",
+    "def flyte.remote._client.auth._session:_supports_system_certs()!",
+    "def flyte.remote._client.auth._session:get_async_session",
+)
+"""What both clients and tasks need to skip the set-up of TLS."""
+
 
 def missing_parameters(function: Any, names: list[str]) -> list[str]:
     if hasattr(function, "make_context"):  # A click command.

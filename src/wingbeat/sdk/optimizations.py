@@ -1,37 +1,84 @@
-"""Patches that shorten the start of a forked task. Each is skipped on an SDK that it does not fit."""
+"""Patches that shorten the start of a task in a zygote, a Slurm job or a pod.
+
+Each is skipped on an SDK that it does not fit. Pods get this file through `bundle.py`.
+"""
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import contextvars
 import functools
+import gc
 import importlib
 import inspect
 import os
 import sys
 import tarfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
-from . import internals, lazy_clients
+from .lazy_clients import defer_controller, defer_service_clients
+from .needs import PLAIN_HTTP, unmet
 
 SMALL_ARCHIVE = 1024 * 1024
+_CONTROLLER = "flyte._internal.controllers.remote._core:Controller"
+NEEDS = {
+    "plain HTTP without TLS set-up": PLAIN_HTTP,
+    "service clients on first use": ("def flyte.remote._client.controlplane:ClientSet(session_cfg)!",),
+    "controller thread on first use": (
+        f"def {_CONTROLLER}(client_coro)",
+        f"attribute {_CONTROLLER}._client_coro",
+        f"def {_CONTROLLER}._start(self)!",
+        f"def {_CONTROLLER}._run_coroutine_in_controller_thread(self,coro)!",
+        f"async {_CONTROLLER}.watch_for_errors(self)!",
+        f"async {_CONTROLLER}._finalize_parent_action",
+        f"async {_CONTROLLER}.stop",
+        "def,async flyte._internal.runtime.entrypoints:load_and_run_task",  # Or that thread signals the start.
+    ),
+    "configuration without git": ("def flyte.config._reader:_config_path_from_git_root()!",),
+    "unpacking without tar": ("async flyte._code_bundle.bundle:_extract_tar(archive,dest)!",),
+}
+APP_NEEDS = ("def flyte.app._app_environment:inspect.getframeinfo",)
 
 
 def install() -> set[str]:
-    """Apply those that fit, and return their names in the table of internals."""
+    """In a zygote: apply those that fit, and return their names in the table of internals."""
     compile_expressions()
     warn_of_nothing_usual()
+    applied = _patch(own_folder=True)
+    if "flyte.app._app_environment" in sys.modules and not unmet(APP_NEEDS):  # Only zygotes of apps import it.
+        note_only_places()
+        applied.add("app definition without source lookup")
+    return applied
+
+
+@contextlib.contextmanager
+def starting_one_task(*, own_folder: bool) -> Iterator[None]:
+    """In a new interpreter: import and patch the SDK, and run the block, without the cycle collector. What they create
+    is left out of collections until the exit. `own_folder` says that Wingbeat has made the working folder."""
+    enabled = gc.isenabled()
+    gc.disable()
+    try:
+        _patch(own_folder=own_folder)
+        yield
+    finally:
+        gc.freeze()
+        atexit.register(gc.unfreeze)  # Or the task's objects that the SDK refers to would never be finalized.
+        if enabled:
+            gc.enable()
+
+
+def _patch(*, own_folder: bool) -> set[str]:
     patches: dict[str, Callable[[], object]] = {
         "plain HTTP without TLS set-up": skip_unused_tls,
-        "service clients on first use": lazy_clients.defer_service_clients,
-        "controller thread on first use": lazy_clients.defer_controller,
-        "configuration without git": skip_git,
+        "service clients on first use": defer_service_clients,
+        "controller thread on first use": defer_controller,
         "unpacking without tar": unpack_here,
     }
-    if "flyte.app._app_environment" in sys.modules:  # Only zygotes of apps import it.
-        patches["app definition without source lookup"] = note_only_places
-    fitting = {feature for feature in patches if not internals.problem(feature)}
+    if own_folder:
+        patches["configuration without git"] = skip_git
+    fitting = {feature for feature in patches if not unmet(NEEDS[feature])}
     for feature in fitting:
         patches[feature]()
     return fitting

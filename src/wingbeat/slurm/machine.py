@@ -58,10 +58,13 @@ class SlurmMachine:
         variables: Mapping[str, str],
         budget: Budget,
         quotas: bool = True,
+        optimize: bool = True,
     ) -> None:
         """It listens on `host`, with a certificate for `protocol.SERVER_NAME` that `authority` has signed.
         `variables` are those that the server passes to every launch. `budget` is that of the server's node, whose
-        priorities, pauses and waits apply to jobs too. `quotas` says whether its quotas do."""
+        priorities, pauses and waits apply to jobs too. `quotas` says whether its quotas do. Without `optimize`, tasks
+        start without the patches of sdk/optimizations.py."""
+        self._optimize = optimize
         self.site, self._host, self._tls, self._authority = site, host, tls, authority
         self._confinement, self._variables = confinement, variables
         self._records = Records(state_dir)
@@ -196,9 +199,10 @@ class SlurmMachine:
 
     def _request(self, spec: LaunchSpec, hello: protocol.Hello) -> dict[str, Any]:
         credential, mark = self._confinement.variables(spec), self._files.mark
-        return launch_request(
+        request = launch_request(
             spec, hello, of_server=self._variables, credential=credential, marker=mark, apps=self.apps_route
         )
+        return request | {"optimize": self._optimize}
 
 
 def _budget_beside(node: Budget, *, quotas: bool) -> Budget:

@@ -287,7 +287,8 @@ def run_fresh(zygote: Loaded, request: dict[str, Any]) -> int:
         script = os.path.join(os.path.dirname(request["interpreter"]), program)
         there = [script] if os.path.exists(script) else ["-m", SDK_PROGRAMS[program], program]
         if zygote.configuration["adapter"]:
-            there = [zygote.configuration["adapter"], program]
+            options = ["--optimize"] if request.get("optimize") and program == "a0" else []
+            there = [zygote.configuration["adapter"], *options, program]
         argv = [request["interpreter"], *there, *argv[1:]]
     # What an interpreter ignores for itself, a command of another kind must not inherit as ignored.
     for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from ..needs import PLAIN_HTTP
+
 _SESSION = "flyte.remote._client.auth._session:SessionConfig"
 
 
@@ -18,11 +20,6 @@ LOGIN = (
     "def flyte.remote._client.auth._authenticators.factory:get_async_authenticator(insecure_skip_verify,auth_type)",
     "def flyte.remote._client.auth._client_config:RemoteClientConfigStore(http_client)",
     *_session("endpoint", "insecure", "insecure_skip_verify", "http_client", "auth_kwargs"),
-)
-PLAIN_HTTP = (
-    "async flyte.remote._client.auth._session:_resolve_tls_ca_cert(endpoint,insecure)",
-    "def flyte.remote._client.auth._session:_supports_system_certs()!",
-    "def flyte.remote._client.auth._session:get_async_session",
 )
 
 FEATURES: dict[str, tuple[tuple[str, ...], str]] = {

@@ -173,6 +173,7 @@ class SlurmBackend:
             variables=host_variables(settings.pass_env),
             budget=local.budget,
             quotas=settings.slurm_quotas == "on",
+            optimize=settings.mode != "spawn",
         )
         self._local = local
         workloads.checks["process"] = credential_check(local, self.machine)

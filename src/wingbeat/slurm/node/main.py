@@ -1,5 +1,6 @@
 """The command of every job: `python -I main.py ROLE FOLDER NAME SECONDS ...`. Pending jobs name it by its path."""
 
+import gc
 import importlib.util
 import os
 import site
@@ -25,8 +26,11 @@ def main(role: str, folder: str, name: str, elapsed: str, *more: str) -> int:
     spec = importlib.util.find_spec("wingbeat.machine")
     assert spec is not None
     sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+    gc.disable()  # Imports leave hardly any garbage, and what they create lasts until the exit.
     from wingbeat.slurm.node.supervisor import supervise
 
+    gc.freeze()
+    gc.enable()
     if role == "coordinate":  # `more` is srun with its options.
         from wingbeat.slurm.node.coordinator import Coordinator
 
