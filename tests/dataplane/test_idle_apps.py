@@ -106,6 +106,17 @@ async def test_large_requests_wake_an_app_by_each_of_its_names(planes, settings)
         assert counts == sorted(set(counts))
 
 
+@pytest.mark.parametrize("settings", [{}, {"max_concurrency": 2, "sticky": True}], ids=["plain", "limited"])
+async def test_a_replica_can_start_while_the_routes_load(planes, settings):
+    plane, starts = await planes.start(route(**LOCKED, **settings)), []
+    async with running(says("early")) as port, planes.client() as client:
+        plane.on_lookup(lambda app: starts.append(asyncio.create_task(plane.set_endpoints(app, 1, [port]))))
+        assert (await client.get("/")).status_code == 401
+        assert not starts
+        assert (await client.get("/", headers={KEY_HEADER: "secret"})).text == "early"
+        await asyncio.gather(*starts)
+
+
 async def test_a_websocket_wakes_an_app(planes):
     async def echo(scope, receive, send):
         await receive()

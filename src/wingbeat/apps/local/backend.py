@@ -14,7 +14,7 @@ from wingbeat.apps.backend import AppId, Observation, ReplicaLogLine, Revision, 
 from wingbeat.apps.changes import Changes
 from wingbeat.apps.local import logs, ports
 from wingbeat.apps.local.batch import BatchScheduler
-from wingbeat.apps.local.dataplane import DataPlane, Route
+from wingbeat.apps.local.dataplane import DataPlane, LookupDataPlane, Route
 from wingbeat.apps.local.job_replica import JobReplica
 from wingbeat.apps.local.launcher import Launcher, LaunchSettings
 from wingbeat.apps.local.reach import route_of
@@ -77,6 +77,8 @@ class LocalBackend:
         self._settings.root.mkdir(mode=0o700, parents=True, exist_ok=True)
         await self.data_plane.start()
         self.data_plane.on_demand(self._demand)
+        if isinstance(self.data_plane, LookupDataPlane):
+            self.data_plane.on_lookup(self._demand)
         states = await asyncio.to_thread(load_all, self._settings.root)
         self.recorder.track_only({state.app for _, state in states})
         known = {f"{APP_TOKEN}{instance.name}" for _, state in states for instance in state.instances}

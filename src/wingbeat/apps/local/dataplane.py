@@ -185,6 +185,14 @@ class SessionDataPlane(DataPlane, Protocol):
         page. Returns when new requests follow."""
 
 
+@runtime_checkable
+class LookupDataPlane(DataPlane, Protocol):
+    """A data plane that loads the routes of an idle app when a request needs them."""
+
+    def on_lookup(self, callback: Callable[[AppId], None]) -> None:
+        """Called before that, so that a replica can start meanwhile. The demand follows if none is ready by then."""
+
+
 class DataPlaneUnavailable(BackendUnavailable):
     """There is no data plane for this computer; the message says what to do."""
 

@@ -58,7 +58,8 @@ ENDPOINTS = "config.endpoint.v3.ClusterLoadAssignment"
 
 
 class EnvoyDataPlane:
-    """See `SessionDataPlane`. `folder` is for files, `runtime_dir` for sockets, so its path must be short.
+    """See `SessionDataPlane` and `LookupDataPlane`. `folder` is for files, `runtime_dir` for sockets, so its path must
+    be short.
 
     The index and the activator know all apps, and Envoy only the `WorkingSet`. An app with endpoints is always in
     Envoy, so it is served without a server. Envoy's routes, clusters and endpoints change only under the lock."""
@@ -108,6 +109,7 @@ class EnvoyDataPlane:
         self._certificates = Certificates(Path(ingress.authority_folder or folder))
         self._certificate: tuple[str, str] | None = None
         self._callback: Callable[[AppId], None] = lambda app: None
+        self._on_lookup: Callable[[AppId], None] = lambda app: None
         self._lock = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -238,6 +240,8 @@ class EnvoyDataPlane:
 
     async def _load_routes(self, app: AppId) -> None:
         """Returns when a request for the app can resume."""
+        if app in self._targets and not self._is_busy(app):
+            self._on_lookup(app)
         self._working_set.look_up(app)  # All lookups that wait for the lock share one update.
         async with self._lock:
             self._working_set.look_up(app)
@@ -297,6 +301,9 @@ class EnvoyDataPlane:
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
         self._callback = callback
+
+    def on_lookup(self, callback: Callable[[AppId], None]) -> None:
+        self._on_lookup = callback
 
     def refuse(self, app: AppId, why: str) -> None:
         for target in self._routes_of(app):
