@@ -96,7 +96,7 @@ def cpu_when_idle() -> float:
     """The CPU seconds of this process and of all that it has started, once they no longer rise."""
     before = tree_cpu_seconds(os.getpid())
     while True:
-        time.sleep(0.25)
+        time.sleep(0.5)
         now = tree_cpu_seconds(os.getpid())
         if now - before < 0.025:
             return now

@@ -13,7 +13,7 @@ from flyteidl2.workflow.run_definition_pb2 import TaskAction
 from tests.control.test_recovery import recovers, runs
 from tests.control.test_recovery_code import EDITED, ELSEWHERE, FILES, call, code, play, reasons  # noqa: F401
 
-from wingbeat.control.data import code_workers
+from wingbeat.control.data import code_workers, spare_workers
 from wingbeat.control.data.blobs import bundle_uri
 from wingbeat.control.data.code import CodeComparison
 from wingbeat.control.data.code_workers import ComparisonWorkers
@@ -143,3 +143,22 @@ async def test_stale_hits_are_reported_by_a_later_request(plane, code, frozen, m
     monkeypatch.setattr(reuse, "WAIT_SECONDS", 300)
     (await frozen.get()).resume()
     assert [each.reason for each in (await reuse.stale_hits(*request)).hits] == ["was cached before `RATE` changed"]
+
+
+async def test_a_spare_worker_serves_the_next_comparison_and_an_unused_one_ends(monkeypatch):
+    started = asyncio.Queue()
+
+    async def start_worker():
+        started.put_nowait(process := await code_workers._start_worker())
+        return process
+
+    monkeypatch.setattr(spare_workers, "DELAY_SECONDS", 0)
+    spares = spare_workers.SpareWorkers(start_worker)
+    first = await spares.take()
+    (spare,) = {await started.get(), await started.get()} - {first}
+    monkeypatch.setattr(spare_workers, "KEPT_SECONDS", 0)
+    assert await spares.take() is spare
+    assert await (await started.get()).wait() == -signal.SIGKILL
+    for process in (first, spare):
+        process.stdin.close()  # As when the server dies
+        assert await process.communicate() == (b"", b"") and process.returncode == 0

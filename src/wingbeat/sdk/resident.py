@@ -16,7 +16,11 @@ NEEDS = (_LIST, *_CACHE, _START, "attribute flyte._run:_Runner._overwrite_cache"
 LATE_IMPORTS = (
     "flyte.cli._run",
     "flyte._code_bundle",
-    "flyte._persistence._db",
+    "flyte._code_bundle._includes",
+    "flyte._deploy",
+    "flyte._internal.imagebuild.image_builder",
+    "flyte.remote._trigger",
+    "encodings.idna",
     "httpcore",
     "anyio._backends._asyncio",
     "google.protobuf.json_format",

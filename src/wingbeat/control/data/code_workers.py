@@ -16,6 +16,7 @@ from weakref import WeakValueDictionary
 import psutil
 import structlog
 
+from wingbeat.control.data.spare_workers import SpareWorkers
 from wingbeat.control.edits.verdicts import Edits, encode
 from wingbeat.control.edits.worker import OUT_OF_MEMORY, Limits, Request
 from wingbeat.machine.system import cgroups
@@ -60,6 +61,7 @@ class ComparisonWorkers:
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
+        self._spares = SpareWorkers(_start_worker)
         self._slots: WeakValueDictionary[tuple[str, ...], asyncio.Semaphore] = WeakValueDictionary()
 
     async def compare(self, bundles: Sequence[tuple[str, bool]]) -> bytes:
@@ -93,18 +95,8 @@ class ComparisonWorkers:
 
     async def _run(self, request: Request, uris: list[str], lines: list[bytes]) -> None:
         """Appends the worker's output to `lines`. The process has ended when it returns or raises."""
-        command = [sys.executable, "-BISW", "ignore", "-c", _START, str(Path(__file__).parents[2]), json.dumps(request)]
-        pipe = asyncio.subprocess.PIPE
         try:
-            process = await asyncio.create_subprocess_exec(
-                *command,
-                stdin=pipe,
-                stdout=pipe,
-                stderr=pipe,
-                env=_environment(),
-                limit=LIMITS.result,
-                start_new_session=True,  # Ctrl-C must not make a recovery decide that nothing was compared.
-            )
+            process = await self._spares.take()
         except OSError as error:
             raise _Failed(f"the server could not start a process ({error.strerror})") from error
         exchange = asyncio.create_task(self._exchange(process, request, uris, lines))
@@ -125,6 +117,8 @@ class ComparisonWorkers:
     ) -> None:
         assert process.stdin and process.stdout and process.stderr
         with contextlib.closing(process.stdin), contextlib.suppress(ConnectionError):  # It may need no more.
+            if not process.stdin.is_closing():
+                process.stdin.write(f"{json.dumps(request)}\n".encode())
             for uri, (size, _) in zip(uris, request.objects, strict=True):
                 for first in range(0, size, _CHUNK):
                     chunk = await asyncio.to_thread(self._read, uri, first, min(_CHUNK, size - first))
@@ -156,6 +150,20 @@ class ComparisonWorkers:
                 return b"".join(pieces(first, count))
             except Exception as error:
                 raise unreachable(uri, error) from error
+
+
+async def _start_worker() -> asyncio.subprocess.Process:
+    command = [sys.executable, "-BISW", "ignore", "-c", _START, str(Path(__file__).parents[2])]
+    pipe = asyncio.subprocess.PIPE
+    return await asyncio.create_subprocess_exec(
+        *command,
+        stdin=pipe,
+        stdout=pipe,
+        stderr=pipe,
+        env=_environment(),
+        limit=LIMITS.result,
+        start_new_session=True,  # Ctrl-C must not make a recovery decide that nothing was compared.
+    )
 
 
 def _environment() -> dict[str, str]:

@@ -1,7 +1,7 @@
 """The process that compares two bundles. It imports only the standard library and this package.
 
-Its argument is a `Request`, its input the two stored objects, and its output lines of `encode`. The last line counts,
-also if a limit ends the process.
+Its input is a line with a `Request` and then the two stored objects, and its output lines of `encode`. The last line
+counts, also if a limit ends the process.
 """
 
 from __future__ import annotations
@@ -137,7 +137,9 @@ def _sha256(file: IO[bytes], beginning: bytes = b"") -> str:
 
 
 def main() -> None:
-    values, objects = json.loads(sys.argv[-1])
+    if not (request := sys.stdin.buffer.readline()):  # It was a spare, and the server has gone.
+        return
+    values, objects = json.loads(request)
     limits = Limits(*values)
     for kind, soft, hard in (
         (resource.RLIMIT_CORE, 0, 0),
