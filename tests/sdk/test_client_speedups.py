@@ -1,10 +1,18 @@
 """The client's speed patches give the SDK's own results."""
 
 import inspect
+import os
+import subprocess
 import sys
+from datetime import datetime
+from ipaddress import ip_address
 from types import ModuleType
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from flyte._code_bundle import _utils
 
 from wingbeat.sdk import internals
@@ -80,3 +88,46 @@ def test_a_patch_that_does_not_fit_is_skipped_silently(monkeypatch, caplog, unpa
 def test_only_plain_http_to_this_machine_goes_without_certificates(monkeypatch, url, proxy, expected):
     monkeypatch.setattr(speedups.os, "environ", {"HTTP_PROXY": proxy})
     assert speedups.needs_no_tls(url) is expected
+
+
+PLAIN_CLIENT = """
+import asyncio, http.server, ssl, sys, threading
+import flyte, flyte._sentry, wingbeat.machine.system.host
+from flyte._initialize import get_client
+from wingbeat.sdk.client.filesystem import _client_for
+
+bucket = http.server.HTTPServer(("127.0.0.1", 0), http.server.SimpleHTTPRequestHandler)
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain("cert.pem", "key.pem")
+bucket.socket = tls.wrap_socket(bucket.socket, server_side=True)
+threading.Thread(target=bucket.serve_forever, daemon=True).start()
+url = f"https://127.0.0.1:{bucket.server_port}/"
+
+async def status(client):
+    try:
+        return (await client.get(url)).status
+    except Exception:
+        return "untrusted"
+
+flyte.init(endpoint=url.replace("https", "http"), insecure=True)
+flyte._sentry.count("runs")
+print(asyncio.run(status(get_client().session_config.http_client)), asyncio.run(status(_client_for(url))))
+assert not sys.modules.keys() & {"sentry_sdk", "wingbeat.machine.local"}
+"""
+
+
+def write_certificate(folder) -> None:
+    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=bucket")
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, datetime(2020, 1, 1), datetime(2120, 1, 1))
+    address = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
+    certificate = builder.add_extension(address, critical=False).sign(key, hashes.SHA256())
+    (folder / "cert.pem").write_bytes(certificate.public_bytes(Encoding.PEM))
+    (folder / "key.pem").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+
+
+@pytest.mark.usefixtures("starts_processes")
+def test_a_plain_session_skips_unused_work_and_still_reads_from_a_bucket_with_tls(tmp_path):
+    write_certificate(tmp_path)
+    env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "DO_NOT_TRACK": "1", "SSL_CERT_FILE": "cert.pem"}
+    done = subprocess.run([sys.executable, "-c", PLAIN_CLIENT], cwd=tmp_path, env=env, capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (0, "untrusted 200\n"), done.stderr

@@ -103,15 +103,18 @@ def recovery_lines(report: RecoveryReport) -> list[str]:
     return lines + [f"Warning: {warning}" for warning in report.warnings]
 
 
-def cache_lines(get: Get, project: str, domain: str, run: str, action: str = ROOT_ACTION) -> list[str]:
-    """Why the action missed the cache, or that its hit came from other code. The root covers all hits of its run."""
+def cache_lines(
+    get: Get, project: str, domain: str, run: str, action: str = ROOT_ACTION, *, advice: str = ""
+) -> list[str]:
+    """Why the action missed the cache, or that its hit came from other code. The root covers all hits of its run.
+    `advice` replaces the server's on how to get rid of such hits."""
     miss = _fetch(get, _Miss, "cache-miss", project, domain, run, action)
     stale = _fetch(get, StaleHits, "stale-hits", project, domain, run, action)
     lines = [f"Cache miss: {miss.reason}"] if miss.reason else []
     lines += [f"Warning: {names_of_calls([hit])} {hit.reason}" for hit in stale.hits[:SHOWN]]
     if stale.comparing:
         lines.append(f"Cache hits came from other code, which is still being compared. Check with: wingbeat why {run}")
-    return [*lines, stale.advice] if stale.hits else lines
+    return [*lines, advice or stale.advice] if stale.hits else lines
 
 
 def cache_warnings(get: Get, project: str, domain: str, run: str) -> list[str]:

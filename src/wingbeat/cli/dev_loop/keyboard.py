@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import signal
 import termios
 import tty
 from typing import Any
 
 STDIN = 0
+ENTER = "\n"
 _ESCAPE_SEQUENCE = re.compile(rb"\x1b(\[[0-?]*[ -/]*[@-~]|O?.)?", re.DOTALL)
 
 
@@ -36,15 +36,8 @@ class Keyboard:
                 termios.tcsetattr(STDIN, termios.TCSANOW, self._saved)
             self._saved = None
 
-    def suspend(self, number: int, frame: object) -> None:
-        """The handler of Ctrl-Z."""
-        self.release()
-        signal.signal(signal.SIGTSTP, signal.SIG_DFL)
-        signal.raise_signal(signal.SIGTSTP)
-        signal.signal(signal.SIGTSTP, self.suspend)
-
     def read(self) -> str:
-        """The keys that have been pressed, with Enter as `r` and the end of input as `q`. Text with other characters
+        """The keys that have been pressed, with the end of input as `q`. Text with other characters
         gives none: a command that was pasted into the wrong window must not abort a run."""
         if self._saved is None:
             return ""
@@ -55,7 +48,7 @@ class Keyboard:
         if typed in (b"", b"\x04"):
             return "q"
         if typed in (b"\n", b"\r"):
-            return "r"
+            return ENTER
         keys = _ESCAPE_SEQUENCE.sub(b"", typed).decode(errors="replace").strip().lower()
         return keys if set(keys) <= set("rfaq") else ""
 

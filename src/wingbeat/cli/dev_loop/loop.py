@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from wingbeat.cli.dev_loop.files import POLL_SECONDS, WatchedFiles
-from wingbeat.cli.dev_loop.keyboard import STDIN, Keyboard
+from wingbeat.cli.dev_loop.keyboard import ENTER, STDIN, Keyboard
 from wingbeat.cli.dev_loop.process import Began, Bundled, Ended, Exited, Following, Loaded, Order, RoundProcess
 from wingbeat.cli.dev_loop.restart import Handover, Surroundings
 from wingbeat.cli.dev_loop.round import RoundSession, Workflow
-from wingbeat.cli.terminal import echo, style, verbatim
+from wingbeat.cli.terminal import echo, style
 from wingbeat.text import safe
 
 SETTLE_SECONDS = 0.3
@@ -26,7 +26,7 @@ SETTLE_SECONDS = 0.3
 INSTALL_SECONDS = 1.0
 """An installer has finished when the packages have not changed for this long."""
 SHOWN_FILES = 3
-_SHOW_CURSOR = "\x1b[?25h"
+_SHOW_CURSOR = b"\x1b[?25h"
 
 
 class _Trigger(NamedTuple):
@@ -192,6 +192,8 @@ class DevLoop:
         if self._signals in readable and (number := os.read(self._signals, 1)[0]) != signal.SIGTSTP:
             raise _Quit(128 + number)
         keys = self._keyboard.read() if STDIN in readable else ""
+        if keys == ENTER and not process:  # During a run, people press it only to space out the output.
+            keys = "r"
         for key in keys:
             if key == "q":
                 raise _Quit(0)
@@ -205,6 +207,7 @@ class DevLoop:
             return
         what = "configuration has" if now.packages == before.packages else "installed packages have"
         echo(f"\nThe {what} changed. Restarting.")
+        time.sleep(SETTLE_SECONDS)
         settled = before
         while now.packages != settled.packages:
             time.sleep(INSTALL_SECONDS)
@@ -237,7 +240,15 @@ class DevLoop:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):
             if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup
                 signal.signal(number, lambda number, frame: None)
-        signal.signal(signal.SIGTSTP, self._keyboard.suspend)
+        signal.signal(signal.SIGTSTP, self._suspend)
+
+    def _suspend(self, number: int, frame: object) -> None:
+        """Ctrl-Z. After `fg`, the next wait takes the keyboard again."""
+        self._keyboard.release()
+        _show_cursor()
+        signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGTSTP)
+        signal.signal(signal.SIGTSTP, self._suspend)
 
     def _clean_up(self) -> None:
         self._keyboard.release()
@@ -248,10 +259,10 @@ class DevLoop:
 
 
 def _show_cursor() -> None:
-    """A round that is killed leaves it hidden."""
+    """A round that is killed or stopped leaves it hidden."""
     if sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb":
         with contextlib.suppress(OSError):
-            echo(verbatim(_SHOW_CURSOR), nl=False)
+            os.write(sys.stdout.fileno(), _SHOW_CURSOR)
 
 
 def _is_blank(path: Path) -> bool:

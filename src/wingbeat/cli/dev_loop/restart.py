@@ -64,5 +64,5 @@ class Handover(NamedTuple):
 
     def restart(self) -> NoReturn:
         sys.stdout.flush()
-        arguments = [sys.executable, "-P", "-m", "wingbeat.cli", *sys.argv[1:]]
+        arguments = [sys.executable, *sys.orig_argv[1:]]
         os.execve(sys.executable, arguments, {**os.environ, _HANDOVER: json.dumps(self)})

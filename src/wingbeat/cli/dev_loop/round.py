@@ -215,6 +215,7 @@ def _show_ending(run: Run, outcome: Outcome, plan: RecoveryPlan | None) -> None:
         ran = [calls for calls in report.ran if calls.name not in planned]
         warnings = [warning for warning in report.warnings if warning not in plan.warnings]
         report = msgspec.structs.replace(report, ran=ran, warnings=warnings)
-    notes = [safe(line) for line in (*recovery_lines(report), *cache_lines(get, *scope))]
+    advice = "To replace the cached outputs, press f, or start with --rerun TASK." if os.isatty(0) else ""
+    notes = [safe(line) for line in (*recovery_lines(report), *cache_lines(get, *scope, advice=advice))]
     details = [line for paragraph in ending.details(run, {**outcome, "arguments": []}) for line in paragraph]
     echo("\n".join(["", *notes, ending.headline(run, outcome), *details]))
