@@ -1,6 +1,7 @@
 """Which edits of a code bundle keep the recording of its imports."""
 
 import pytest
+from machine_support import pack
 
 from wingbeat.machine.forkserver.fingerprints import Progress, UnpackedBundle
 from wingbeat.machine.forkserver.openings import opening_of
@@ -34,10 +35,12 @@ def survives(folder, progress, old, new, files=FILES):
     assert any(old in text for text in files.values())
     for name, text in files.items():
         (folder / name).write_text(text)
-    fingerprint = UnpackedBundle(str(folder), "code.tar.gz").fingerprint(progress, {"flow.py", "helper.py"})
+    archive = pack(folder, files).name
+    fingerprint = UnpackedBundle(str(folder), archive).fingerprint(progress, {"flow.py", "helper.py"})
     for name, text in files.items():
         (folder / name).write_text(text.replace(old, new))
-    return UnpackedBundle(str(folder), "code.tar.gz").matches(fingerprint)
+    (folder / "fonts.json").write_text("A sandbox gets what its zygote has written to the home folder.")
+    return UnpackedBundle(str(folder), archive).matches(fingerprint)
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ import ast
 import hashlib
 import os
 import re
+import tarfile
 import warnings
 from collections.abc import Iterator
 from types import CodeType
@@ -20,9 +21,10 @@ from typing import NamedTuple
 from .openings import is_standard, opening_of
 
 MAX_FILES = 5000
-MAX_DATA_BYTES = 64 << 20
+MAX_BYTES = 64 << 20
 MAX_SOURCE_BYTES = 1 << 20
 """A larger bundle has no fingerprint, so each version of it is recorded."""
+_UNREADABLE = (OSError, EOFError, SyntaxError, ValueError, KeyError, RecursionError, tarfile.TarError)
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 _REFLECTION = frozenset(
     {"globals", "locals", "vars", "eval", "exec", "modules", "import_module", "__import__", "inspect", "f_globals"}
@@ -58,18 +60,23 @@ class Progress(NamedTuple):
 
 
 class UnpackedBundle:
-    """The files in a task's working folder. Create it before the task's code runs, which may add others."""
+    """The files of a code bundle in a task's working folder. The image and libraries may have put others there."""
 
     def __init__(self, folder: str, archive: str) -> None:
-        """The SDK leaves the `archive` there too, with markers that contain its name."""
-        self._folder = folder
-        self._files: list[str] = []
-        for parent, folders, names in os.walk(folder, followlinks=True):
-            folders[:] = [name for name in folders if name != "__pycache__"]
-            kept = (name for name in names if archive not in name)
-            self._files += [os.path.join(parent, name)[len(folder) + 1 :] for name in kept]
-            if len(self._files) > MAX_FILES:
-                break
+        """`archive` is a path in the folder. The SDK unpacks it where it is."""
+        self._folder, self._archive = folder, archive
+
+    def _files(self) -> set[str]:
+        files: set[str] = set()
+        size = 0
+        with tarfile.open(os.path.join(self._folder, self._archive)) as archive:
+            for member in archive:
+                size += member.size
+                if size > MAX_BYTES or len(files) > MAX_FILES:
+                    raise ValueError("the bundle is too large")
+                if not member.isdir():
+                    files.add(os.path.normpath(os.path.join(os.path.dirname(self._archive), member.name)))
+        return files
 
     def fingerprint(self, progress: Progress, imported: set[str]) -> Fingerprint | None:
         """`imported` also has the files that ran after `progress`. None if the bundle cannot be analyzed."""
@@ -84,7 +91,7 @@ class UnpackedBundle:
                     progress.task[1] if progress.task[0] == file else "",
                 )
             return Fingerprint(self._digest(sources, extents), extents)
-        except (OSError, SyntaxError, ValueError, RecursionError):
+        except _UNREADABLE:
             return None
 
     def matches(self, recorded: Fingerprint) -> bool:
@@ -92,12 +99,12 @@ class UnpackedBundle:
         try:
             sources = self._parse({file for file, extent in extents.items() if extent.functions})
             return self._digest(sources, extents) == recorded.digest
-        except (OSError, SyntaxError, ValueError, RecursionError):
+        except _UNREADABLE:
             return False
 
     def _read(self, files: set[str], limit: int) -> Iterator[tuple[str, bytes]]:
         paths = {file: os.path.join(self._folder, file) for file in sorted(files)}
-        if len(self._files) > MAX_FILES or sum(map(os.path.getsize, paths.values())) > limit:
+        if sum(map(os.path.getsize, paths.values())) > limit:
             raise ValueError("the bundle is too large")
         for file, path in paths.items():
             if os.path.isfile(path):
@@ -105,19 +112,18 @@ class UnpackedBundle:
                     yield file, opened.read()
 
     def _parse(self, files: set[str]) -> _Sources:
-        if not files.issubset(self._files):
-            raise ValueError("code has run that is not in the bundle")
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # The import shows them.
             return _Sources({file: ast.parse(text) for file, text in self._read(files, MAX_SOURCE_BYTES)})
 
     def _digest(self, sources: _Sources, extents: dict[str, Extent]) -> str:
-        modules = sorted(file for file in self._files if file.endswith(".py"))  # A new one may be found by an import.
+        files = self._files()
+        modules = sorted(file for file in files if file.endswith(".py"))  # A new one may be found by an import.
         digest = hashlib.sha256(repr((modules, sources.outline(extents))).encode())
-        others = set(self._files) - extents.keys()
+        others = files - extents.keys()
         if not sources.has_calls:  # A call may read any file, also in native code or in another process.
             others = {file for file in others if file.endswith((".so", ".pyc", ".env", "entry_points.txt"))}
-        for file, content in self._read(others, MAX_DATA_BYTES):
+        for file, content in self._read(others, MAX_BYTES):
             digest.update(repr((file, len(content))).encode() + content)
         return digest.hexdigest()
 

@@ -139,7 +139,10 @@ class LoadWatcher:
         return None
 
     def bundle(self) -> UnpackedBundle:
-        return UnpackedBundle(self.folder, os.path.basename(self.arguments["--tgz"]))
+        archive = os.path.join(
+            self.folder, self.arguments.get("--dest", "."), os.path.basename(self.arguments["--tgz"])
+        )
+        return UnpackedBundle(self.folder, os.path.relpath(archive, self.folder))
 
     def finish(self, report: dict[str, Any] | None = None) -> None:
         """The report goes through the zygote to the server."""

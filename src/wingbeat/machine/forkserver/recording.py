@@ -74,7 +74,6 @@ class Recorder(LoadWatcher):
         self._interference = Interference(self.patches)
         self.patches.callback(setattr, self, "_interference", None)  # Its snapshots keep objects alive.
         self.patches.callback(watch_reads(self._variables_read.add))
-        self._bundle = self.bundle() if "--tgz" in self.arguments and "mod" in self.arguments else None
         self.tracer.start()
 
     def _path(self, code: CodeType) -> str:
@@ -218,10 +217,10 @@ class Recorder(LoadWatcher):
             self._stopped = self._stopped or self._excluded.get(f"${name}", "")
 
     def _fingerprint(self) -> Fingerprint | None:
-        if not self.tracer.intact or self._depends_on_version or self._bundle is None:
+        if not self.tracer.intact or self._depends_on_version or not {"--tgz", "mod"} <= self.arguments.keys():
             return None
         with self.tracer.paused():
-            return self._bundle.fingerprint(self._progress, {file for file, _ in self._functions.copy()})
+            return self.bundle().fingerprint(self._progress, {file for file, _ in self._functions.copy()})
 
     def loaded(self) -> None:
         end = max((at + 1 for at, step in enumerate(self._steps) if step.module), default=0)
