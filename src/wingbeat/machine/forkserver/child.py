@@ -320,7 +320,7 @@ def watcher_for(zygote: Loaded, request: dict[str, Any], ready: int) -> LoadWatc
     if zygote.preloaded is not None and "fingerprint" in imports:
         return EditVerifier(ready, zygote.preloaded, imports, restart, record_afresh)
     if zygote.preloaded is not None:
-        return Verifier(ready, zygote.preloaded, imports, restart)
+        return Verifier(ready, zygote.preloaded, restart=restart, **{"later": [], **imports})
     if not imports.get("record"):
         return None
     return Recorder(ready, request["env"].get("TMPDIR", ""), imports.get("excluded"), imports.get("untested", False))

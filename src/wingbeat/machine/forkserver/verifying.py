@@ -36,18 +36,23 @@ class Verifier(LoadWatcher):
         self,
         pipe: int,
         preloaded: Preloaded,
-        recording: dict[str, Any],
+        later: list[str],
         restart: Callable[[], None],
+        filters: list[str] | None = None,
+        opening: list[str] | None = None,
+        body_steps: int = 0,
     ) -> None:
-        """`recording` is from `Profile.expectations` in machine/pool/profiles.py."""
+        """`later` names the variables that the file sets after its last library import, to any value.
+        `filters` names the recorded warning filters: a library may add fewer when it sees those of the file.
+        The last `body_steps` steps are for the imports of `opening`, in the task's body."""
         super().__init__(pipe)
         self._preloaded = preloaded
         self._pending = deque(preloaded.effects)
-        self._later = deque(recording.get("later", ()))
+        self._later = deque(later)
         self._restart = restart
-        self._filters = recording.get("filters")
-        self._opening = recording.get("opening")
-        self._held: int = recording.get("body_steps", 0)
+        self._filters = filters
+        self._opening = opening
+        self._held = body_steps
         """So many steps at the end wait until the file is imported."""
         self._imported: set[str] = set()
         self._unchecked: list[Step] = []
@@ -206,7 +211,9 @@ class EditVerifier(Verifier):
         record_afresh: Callable[[int], None],
     ) -> None:
         """`record_afresh` replaces the process with one that reports to the given pipe."""
-        super().__init__(pipe, preloaded, {**recording, "later": ()}, restart)
+        super().__init__(
+            pipe, preloaded, [], restart, recording["filters"], recording["opening"], recording["body_steps"]
+        )
         self._record_afresh = record_afresh
         self._fingerprint = Fingerprint(*recording["fingerprint"])
         self._not_preloaded = set(recording["not_preloaded"])
