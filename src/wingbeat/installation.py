@@ -13,7 +13,6 @@ from importlib import metadata
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from packaging.requirements import Requirement
 from packaging.version import InvalidVersion, Version
 
 OLDEST_ENVOY = Version("1.39")
@@ -36,6 +35,8 @@ def install_command(*arguments: str, python: str | Path = sys.executable) -> str
 
 def extra_command(extra: str, python: str | Path = sys.executable) -> str:
     """A shell command that installs the packages of an extra. It does not need Wingbeat's own source."""
+    from packaging.requirements import Requirement  # Every command imports this module.
+
     try:
         declared = [Requirement(line) for line in metadata.requires("wingbeat") or ()]
     except metadata.PackageNotFoundError:  # run from a source tree that was never installed

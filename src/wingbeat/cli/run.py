@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import io
 import json
 import sys
@@ -184,6 +185,7 @@ def launch(
         scope |= {f"run-{name}": value for name, value in scope.items()}
     options = [*(f"--{name}={value}" for name, value in scope.items() if value), *_flyte_options(values)]
     key_file = connection.server.key_file if connection else ""
+    gc.freeze()  # Importing a large library would otherwise start a collection of all that is loaded so far.
     try:
         return launcher.Launcher(labels, follow_build, warn, key_file and str(Path(key_file).absolute()), printer)(
             [*server, "run", *options, *_relative(arguments)], unwind=not values["tui"]
