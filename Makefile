@@ -72,7 +72,7 @@ bench: setup
 	@$(BIN)/python -m benchmarks.report
 
 bench-page: setup
-	@$(BIN)/python -m benchmarks --install journey peers steps suspended ray_serve ingress idle slurm executor
+	@$(BIN)/python -m benchmarks --install terminal journey peers steps suspended ray_serve ingress idle slurm executor
 	@$(BIN)/python -m benchmarks.report
 
 lock: $(STAMP)
