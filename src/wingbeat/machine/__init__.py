@@ -55,7 +55,7 @@ def _attribute(name: str) -> object:
     if name in _SUBMODULES:
         return import_module(f".{name}", __name__)
     if name == "__all__":
-        return [*_SOURCES, *_SUBMODULES]
+        return [*_SOURCES, *_SUBMODULES, *_former_name(name)]
     return _former_name(name)
 
 
