@@ -6,6 +6,7 @@ results show whether each import has seen what the project did above it. EDIT_SE
 
 import os
 import random
+import re
 
 import pytest
 
@@ -115,3 +116,13 @@ def test_edits_keep_the_libraries_and_the_results(start_server, tmp_path):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_many_edits_keep_the_libraries_and_the_results(start_server, tmp_path, seed):
     play(start_server, tmp_path, seeds=(seed,), rounds=4)
+
+
+@pytest.mark.slow
+def test_imports_in_a_body_are_preloaded_unless_an_input_runs_the_users_code(start_server):
+    server = start_server("--mode", "zygote")
+    done = server.go("opening_imports", "main")
+    assert done["outputs"] == [[2, 3, 1, 1, 1]]
+    notes = [server.wingbeat("why", f"{done['run']}/{each['id']}").flat for each in server.actions(done["run"])]
+    assert sum(bool(re.search(r"preloaded [a-z, ]*sklearn", note)) for note in notes) == 1, notes
+    assert ["while its inputs are read" in note for note in notes if "restarted" in note] == [True], notes

@@ -54,8 +54,6 @@ def extend_to_children(env: MutableMapping[str, str]) -> None:
 
 
 def main(argv: list[str]) -> None:
-    from importlib.metadata import entry_points
-
     # The script's own folder is first on the path; no module of it may shadow one of the task's.
     if sys.path and Path(sys.path[0]).resolve() == _FOLDER.resolve():
         del sys.path[0]
@@ -65,6 +63,9 @@ def main(argv: list[str]) -> None:
     optimize = argv[0] == "--optimize"
     if optimize:
         argv = argv[1:]
+        load("machine.forkserver.caches").cache_entry_points()
+    from importlib.metadata import entry_points
+
     name = argv[0]
     found = [point for point in entry_points(group="console_scripts") if point.name == name]
     if not found:

@@ -11,7 +11,6 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from . import internals
 from .modules import IF_INSTALLED, PRELOAD
 
 
@@ -23,6 +22,8 @@ class Preloaded:
     """The preloaded SDK: what is stopped before a fork, and started again in the child."""
 
     def __init__(self, extra: list[str]) -> None:
+        from . import internals  # A Slurm job's supervisor imports this module, and has no use for the table.
+
         for name in PRELOAD[:6]:
             try:
                 importlib.import_module(name)

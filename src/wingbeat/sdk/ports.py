@@ -1,4 +1,4 @@
-"""Notices that a task could not bind a port, from its output. On a shared network, another task may hold it.
+"""Notices silent connections, and from its output that a task could not bind a port, which another task may hold.
 
 Servers print that error themselves. Python's is written to the launch's output here, because its message does not
 name the port, and because a subprocess's output is often discarded.
@@ -26,6 +26,16 @@ def failed_binds(output: bytes) -> list[int]:
 
     lines = b" ".join(line for line in output.splitlines() if re.search(_FAILURE, line))
     return sorted({int(number) for number in re.findall(rb"\b\d{2,5}\b", lines)})[:100]
+
+
+def notice_silence(writer: Any) -> None:
+    """Have a connection break within a minute or so when the other end, or what is between, is gone without a word."""
+    connection = writer.get_extra_info("socket")
+    connection.setsockopt(_socket.SOL_SOCKET, _socket.SO_KEEPALIVE, 1)
+    for name, value in (("KEEPIDLE", 30), ("KEEPINTVL", 10), ("KEEPCNT", 3), ("USER_TIMEOUT", 60_000)):
+        option = getattr(_socket, "TCP_" + name, None)
+        if option is not None:
+            connection.setsockopt(_socket.IPPROTO_TCP, option, value)
 
 
 def install() -> None:

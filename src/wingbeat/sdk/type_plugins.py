@@ -20,14 +20,14 @@ from importlib import import_module
 from importlib.metadata import EntryPoint, entry_points
 from typing import Any
 
-from . import internals
-
 GROUP = "flyte.plugins.types"
 _TRIAL_SECONDS = 20
 
 
 def defer() -> None:
     """In a zygote with one thread."""
+    from . import internals  # A Slurm job's supervisor imports this module, and has no use for the table.
+
     if internals.problem("type plugins on first use"):
         return
     types: Any = import_module("flyte.types")

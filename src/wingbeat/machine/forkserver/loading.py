@@ -13,7 +13,6 @@ from collections.abc import Callable, Container, Iterable
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
-from ...sdk import internals
 from ...sdk.modules import LOADERS
 from .fingerprints import UnpackedBundle
 from .libraries import PRIVATE_VARIABLES, TESTED
@@ -71,6 +70,8 @@ class LoadWatcher:
         return self._pid == os.getpid()
 
     def start(self, program: str) -> None:
+        from ...sdk import internals  # A Slurm job's supervisor imports this module, and has no use for the table.
+
         if internals.problem("task preloading" if program == "a0" else "app preloading"):
             self.finish({"cold": "this version of the SDK loads tasks differently"})
             return

@@ -27,7 +27,6 @@ import os
 import runpy
 import shutil
 import signal
-import socket
 import sys
 import time
 import traceback
@@ -35,6 +34,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ..needs import unmet
+from ..ports import notice_silence as notice_silence
 from ..replay.hooks import enable as enable_replay
 from .execution import NEEDS, TaskRunner, follow_attempts, follow_threads, repeat_names, separate_conditions
 from .output import Output, Run, Stream, current
@@ -50,16 +50,6 @@ KEY_BYTES = 65
 KEY_SECONDS = 10.0
 REMEMBERED = 10_000
 """Tokens that are known to have run, after the server has forgotten them."""
-
-
-def notice_silence(writer: asyncio.StreamWriter) -> None:
-    """Have a connection break within a minute or so when the other end, or what is between, is gone without a word."""
-    connection = writer.get_extra_info("socket")
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in (("KEEPIDLE", 30), ("KEEPINTVL", 10), ("KEEPCNT", 3), ("USER_TIMEOUT", 60_000)):
-        option = getattr(socket, "TCP_" + name, None)
-        if option is not None:
-            connection.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 def memory_kills() -> int:

@@ -30,7 +30,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from wingbeat.sdk.reusable.server import notice_silence
+from wingbeat.sdk.ports import notice_silence
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.client import JobClient
 from wingbeat.slurm.node.supervisor import TICK_SECONDS, USAGE_SECONDS
