@@ -9,6 +9,7 @@ import itertools
 import json
 import os
 import sys
+import threading
 from collections.abc import Callable, Container, Iterable
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
@@ -53,6 +54,7 @@ class LoadWatcher:
     def __init__(self, pipe: int) -> None:
         self._pipe = os.dup(pipe)
         self._pid = os.getpid()
+        self._ending = threading.RLock()
         self.loading = False
         self.patches = contextlib.ExitStack()
         self.stage = LoadStage.FILE
@@ -128,16 +130,21 @@ class LoadWatcher:
             self.entering_body()
             return self._trace_body
         else:  # such as the validator of an input
-            self.loaded()
+            self._end()
         return None
 
     def _trace_body(self, frame: FrameType, event: str, argument: object) -> Any:
         if event == "line" and frame.f_lasti < self._opening_end:
             return self._trace_body
         frame.f_trace = None
-        if self.active:
-            self.loaded()
+        self._end()
         return None
+
+    def _end(self) -> None:
+        """The body and a thread that the file has started may get here together."""
+        with self._ending:
+            if self.active:
+                self.loaded()
 
     def bundle(self) -> UnpackedBundle:
         archive = os.path.join(
