@@ -74,3 +74,11 @@ def test_a_call_follows_the_task_group_before_it(main):
     main("return (await asyncio.gather(total(), load()))[0]")
     done = main("async with asyncio.TaskGroup() as group: group.create_task(load())\n    return await total()")
     assert (done["outputs"], names(done["recovery"]["ran"])) == ({"o0": 100}, ["total"])
+
+
+def test_the_plan_names_a_grown_folder_the_use_of_the_runs_name_and_outside_sources(main):
+    main(body := "await put(await folder()); return await total('/srv/missing.txt')")
+    plan = main(body, "--dry-run")
+    assert "`folder` used the name of the earlier run" in plan["warnings"][0]
+    assert "late.txt was later added to its folder" in plan["warnings"][1]
+    assert plan["notes"][0].startswith("`total` may use outside data (/srv/missing.txt")

@@ -4,7 +4,7 @@ import pytest
 from tests.edits.test_comparison import edits
 from tests.edits.test_ordinary import pipe
 
-IMPORTS = "import asyncio, httpx, redis, shelve, sqlite3, urllib.request, pandas as pd, sklearn.svm"
+IMPORTS = "import asyncio, httpx, json, redis, shelve, sqlite3, urllib.request, pandas as pd, sklearn.svm"
 
 
 def access(code):
@@ -35,7 +35,11 @@ def test_what_is_not_known_to_only_read_may_write(code):
         ("httpx.get('https://user:password@example.com')", ["httpx", "https://"]),
         ("sqlite3.connect('/srv/shop.db').execute(f'SELECT * FROM {name}')", ["sqlite3", "/srv/shop.db"]),
         ("pd.read_csv('rows.csv').rename(columns=names).replace({1: 2}).name.str.replace('a', '/b')", []),
-        ("sklearn.svm.SVC().fit(x, y), open(path).read(), logging.info('a'), sys.stdout.write('a')", []),
+        ("sklearn.svm.SVC().fit(x, y), logging.info('a'), sys.stdout.write('a')", []),
+        ("json.load(open(Path(__file__).parent / 'settings.json'))", []),
+        ("pd.read_csv(url)", ["a computed path"]),
+        ("Path(settings['folder'], 'rows.txt').read_text()", ["a computed path"]),
+        ("flyte.ctx().action.run_name", ["run name"]),
     ],
 )
 def test_reading_and_computing_is_no_write(code, locations):

@@ -181,3 +181,29 @@ def test_the_settings_of_the_process_count(trace, name, monkeypatch):
     snapshot = Snapshot(trace, (), {})
     with trace():
         assert snapshot.changed_variable() == name
+
+
+@pytest.mark.parametrize("maxsize", [None, 8])
+@pytest.mark.parametrize("is_filled", [False, True])
+def test_a_cached_object_counts_when_it_is_changed_but_not_when_it_is_read(maxsize, is_filled):
+    @functools.lru_cache(maxsize)
+    def memory(user):
+        return []
+
+    for trace, name in [(lambda: len(memory("a")), ""), (lambda: memory("b").append(1), "memory()")]:
+        if is_filled:
+            trace()
+        snapshot = Snapshot(trace, (), {})
+        trace()
+        assert snapshot.changed_variable() == name
+
+
+def test_defaults_and_attributes_of_a_function_count():
+    def remember(seen=[]):  # noqa: B006
+        seen.append(1)
+
+    remember.calls = []
+    for trace, name in [(remember, "remember.__defaults__"), (lambda: remember.calls.append(1), "calls")]:
+        snapshot = Snapshot(trace, (), {})
+        trace()
+        assert snapshot.changed_variable() == name

@@ -66,6 +66,8 @@ class Checked(NamedTuple):
 
     outputs: bytes
     inventory: bytes = b""
+    added: str = ""
+    """A file that one of their folders has gained since."""
 
 
 def inventory_uri(outputs_uri: str) -> str:
@@ -210,9 +212,12 @@ class Inventories:
         except ValueError:
             return None
         recorded = await asyncio.to_thread(self._decode, uri, stored, named)
-        if problem := await self.difference(recorded):
+        found = await self._sizes(list(recorded)) if recorded else {}
+        if problem := await asyncio.to_thread(_difference, self._storage.base_uri, recorded, found):
             raise DataLost(problem)
-        return Checked(data, stored)
+        grown = (path for path, files in recorded.items() if len(found[path]) > len(files))
+        added = (name for path in grown for name in found[path] if name not in recorded[path])
+        return Checked(data, stored, printable(next(added, "")))
 
     async def _adopt(self, uri: str, named: dict[str, Location]) -> bytes:
         """Check outputs of an earlier release as far as possible, and give them an inventory. Raises DataLost."""

@@ -62,3 +62,16 @@ async def export() -> flyte.io.File:
 @env.task
 async def greet() -> None:
     print("hello")
+
+
+@env.task
+async def folder() -> flyte.io.Dir:
+    Path("made").mkdir()
+    Path("made", flyte.ctx().action.run_name).write_text("1")
+    return await flyte.io.Dir.from_local("made")
+
+
+@env.task
+async def put(into: flyte.io.Dir) -> None:
+    async with flyte.io.File(path=f"{into.path}/late.txt").open("wb") as file:
+        await file.write(b"1")

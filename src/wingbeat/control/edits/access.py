@@ -9,6 +9,7 @@ import ast
 import re
 from functools import lru_cache
 
+from wingbeat.control.edits.uses import file_name_of
 from wingbeat.control.edits.verdicts import VARIABLES
 from wingbeat.control.edits.vocabulary import Names, traits_of
 
@@ -39,6 +40,14 @@ _WRITING = Names("""
     to_table to_zarr tofile touch truncate unlink unpack_archive upload* upsert* urlretrieve write*
     shutil.copy sqlalchemy.orm flyte.storage.put*
 """)
+_READING = Names("""
+    *File *Folder copy2 copyfile copytree dataset exists from_existing_remote fromfile genfromtxt getmtime getsize glob
+    iglob imread isdir isfile listdir load load_model load_workbook loadtxt memmap open open_* read_* scan* stat walk
+""")
+"""Functions whose first argument is a path."""
+_PATH_METHODS = Names("exists glob is_dir is_file iterdir open read_bytes read_text rglob stat")
+_OF_OPEN_FILES = Names("json pickle tomllib yaml tempfile")
+RUN_ATTRIBUTES = frozenset({"run_base_dir", "run_name"})
 _WRITE_MODE = re.compile(r"[bt]?(?:[wax]|r[bt]?\+)[bt+]*(?::\w+)?")
 _QUERY = re.compile(r"\s*(?:select|with)\b(?!.*\b(?:create|delete|drop|into|update)\b)", re.IGNORECASE | re.DOTALL)
 _LOCATION = re.compile(r"[a-z][a-z0-9+]{1,20}://|(?:~|/[\w.-]{1,40})/[\w./-]{1,100}|/(?:data|mnt|scratch|shared)\b")
@@ -81,6 +90,28 @@ def call_writes(call: ast.Call, word: str, name: str) -> bool:
     if word in ("execute", "sql") or name == "duckdb.query":
         return not (call.args and _QUERY.match(_text_of(call.args[0])))
     return is_writing(word, name)
+
+
+def reads_computed_path(call: ast.Call, word: str, name: str) -> bool:
+    if not _is_reading(word, name):
+        return False
+    path = (
+        next(iter([*call.args, *(each.value for each in call.keywords)]), None)
+        if name
+        else getattr(call.func, "value", None)
+    )
+    return path is not None and not isinstance(path, ast.Constant) and not _is_relative(path)
+
+
+@lru_cache(maxsize=4096)
+def _is_reading(word: str, name: str) -> bool:
+    return word in _READING and name not in _OF_OPEN_FILES if name else word in _PATH_METHODS
+
+
+def _is_relative(path: ast.expr) -> bool:
+    """As `Path("rows.csv")` and `Path(__file__).parent / "rows.csv"` are."""
+    names = {each.id for each in ast.walk(path) if isinstance(each, ast.Name)}
+    return bool(file_name_of(path)) and names <= {"Path", "__file__", "os", "pathlib"}
 
 
 def _text_of(node: ast.expr) -> str:

@@ -216,7 +216,7 @@ class Graph:
                 reaches.setdefault(Reach.FILES, ".".join(file))
         if uses.writes:
             edges.append(self._node(Kind.WRITE, uses.writes))
-        for location in sorted(filter(None, map(access.location_in, uses.texts))):
+        for location in sorted(uses.locations.union(filter(None, map(access.location_in, uses.texts)))):
             edges.append(self._node(Kind.LOCATION, location))
         for module in uses.probes:
             package = module.partition(".")[0]

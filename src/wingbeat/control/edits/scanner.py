@@ -24,6 +24,7 @@ from wingbeat.control.edits.syntax import (
     chain_of,
 )
 from wingbeat.control.edits.uses import Mention, Part, Scan, Use, Uses, file_name_of, is_own_path
+from wingbeat.control.edits.verdicts import COMPUTED, RUN_NAME
 from wingbeat.control.edits.vocabulary import Reach
 
 _LOCATING = frozenset({"dirname", "getLogger", "get_logger", "parent", "parents", "stem", "with_name"})
@@ -115,6 +116,8 @@ class Scanner:
             scope.into.writes = node.attr
         chain = chain_of(node)
         for word in chain[1:] or [node.attr]:
+            if word in access.RUN_ATTRIBUTES:
+                scope.into.locations.add(RUN_NAME)
             if (reach := _reach_of_attribute(word)) and not (reach is Reach.FILES and use is Use.OPENS):
                 scope.into.reaches.setdefault(reach, word)
         if chain:
@@ -200,6 +203,8 @@ class Scanner:
         is_bundled = meaning.is_task or (meaning.is_function and not meaning.external)
         if not is_bundled and access.call_writes(node, word, meaning.external):
             scope.into.writes = meaning.external or word
+        elif not is_bundled and access.reads_computed_path(node, word, meaning.external):
+            scope.into.locations.add(COMPUTED)
         if word in ("query", "eval") and not (node.args and isinstance(node.args[0], ast.Constant)):
             scope.into.evaluates = True
         if use is Use.DECORATES:

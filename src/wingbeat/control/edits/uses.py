@@ -72,6 +72,8 @@ class Uses:
     """The modules that it looks for without importing them."""
     writes: str = ""
     """A function or method with which it seems to change files or databases."""
+    locations: set[str] = field(default_factory=set)
+    """Those of an `Access` that no name or string shows."""
     evaluates: bool = False
     """Whether it has pandas evaluate a text from elsewhere, which can name its module's variables."""
     acts: bool = False

@@ -10,6 +10,10 @@ from typing import NamedTuple
 
 VARIABLES = "os.environ"
 """Among the locations of an `Access`: whatever an environment variable names."""
+COMPUTED = "a computed path"
+"""Likewise: a file or URL whose name is not written out."""
+RUN_NAME = "run name"
+"""Likewise: whatever is named after the run."""
 
 
 class Ignoring(enum.IntEnum):

@@ -5,14 +5,16 @@ from __future__ import annotations
 import datetime as dt
 import shlex
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+
+from flyteidl2.core.interface_pb2 import TypedInterface
 
 from wingbeat.catalog.locations import may_name_data
 from wingbeat.control.data.code import code_of
 from wingbeat.control.data.specs import Specs
-from wingbeat.control.edits.verdicts import VARIABLES, Access
+from wingbeat.control.edits.verdicts import COMPUTED, RUN_NAME, VARIABLES, Access
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.counterparts import Match
 from wingbeat.control.workflow.recovery import Recovery
@@ -102,7 +104,7 @@ class _OutsideUse:
 
     call: _Call
     writes: bool
-    locations: Sequence[str] = ()
+    locations: Collection[str] = ()
     returns_data: bool = False
 
     def may_overwrite(self, other: _OutsideUse) -> bool:
@@ -111,7 +113,8 @@ class _OutsideUse:
             return False
         if not (self.returns_data or other.returns_data):
             return True
-        return any(a.startswith(b) or b.startswith(a) for a in self.locations for b in other.locations)
+        named = set(self.locations) - {COMPUTED}
+        return any(a.startswith(b) or b.startswith(a) for a in named for b in other.locations)
 
 
 class Planner:
@@ -143,16 +146,18 @@ class Planner:
         project that the bundle lacks, with the time of their last change."""
         roots = [await self._records.get(run.action(ROOT_ACTION)) for run in chain]
         await self._visit(_Parent(_Call(roots, roots[0]), spec, _Order(), _Order()))
+        kept = [await self._outside_use(parent, call, runs=False) for parent, call in self._kept.values()]
+        readers = {f"`{each.call.old.name}`" for each in kept if each.locations}
         for name, followers in self._reused_after.items():
-            self._warnings.append(
+            (self._warnings if readers.isdisjoint(followers) else self._outside_warnings).append(
                 f"`{name}` runs first, so the reuse of {_listed(list(followers))} depends on equal inputs. If a task "
                 f"reads other data that `{name}` writes, add --rerun TASK"
             )
-        kept = [await self._outside_use(parent, call, runs=False) for parent, call in self._kept.values()]
         unseen = [
             *await self._edited(outside_files),
             *await self._installed(),
             *await self._changed_in_place(kept, roots[0], spec),
+            *_named_after_run(kept),
             *self._outside_warnings,
         ]
         running = Counter[str]()
@@ -250,11 +255,14 @@ class Planner:
             access = of_task.traces.get(old.name, Access())
         else:
             access = of_task.own if runs else of_task.with_calls
-        writes = bool(access.write or (returns_nothing and access.locations))
+        locations = {*access.locations, *await staleness.locations_in_inputs(old)}
+        if _takes_files(interface):  # It opens their local copies.
+            locations.discard(COMPUTED)
+        writes = bool(access.write or (returns_nothing and locations))
         returns_data = may_name_data(interface)
         if writes and old.phase in wire.SUCCESS_PHASES:
             returns_data = await self._recovery.reruns.returns_data(old)
-        return _OutsideUse(call, writes, access.locations, returns_data)
+        return _OutsideUse(call, writes, locations, returns_data)
 
     async def _will_run(self, parent: _Parent, call: _Call) -> None:
         old, recovery, writer = call.old, self._recovery, ""
@@ -415,12 +423,28 @@ class Planner:
         return notes
 
 
+def _takes_files(interface: TypedInterface) -> bool:
+    types = (each.value.type for each in interface.inputs.variables)
+    kinds = (each.collection_type if each.HasField("collection_type") else each for each in types)
+    return any(each.WhichOneof("type") in ("blob", "structured_dataset_type") for each in kinds)
+
+
+def _named_after_run(kept: list[_OutsideUse]) -> list[str]:
+    """The warning about reused calls that read the name of their run, if there are any."""
+    if not (names := [each.call.old.name for each in kept if RUN_NAME in each.locations]):
+        return []
+    return [
+        f"{_quoted(names)} used the name of the earlier run. If a later task expects the new name, add "
+        f"{_rerun_option(names)}"
+    ]
+
+
 def _unchecked_data(kept: list[_OutsideUse]) -> list[str]:
     """The note on reused calls whose sources nobody compares, if there are any."""
-    names = [each.call.old.name for each in kept if set(each.locations) - {VARIABLES}]
+    names = [each.call.old.name for each in kept if set(each.locations) - {VARIABLES, RUN_NAME}]
     if not names:
         return []
-    locations = sorted({location for each in kept for location in each.locations} - {VARIABLES})
+    locations = sorted({location for each in kept for location in each.locations} - {VARIABLES, RUN_NAME})
     return [
         f"{_quoted(names)} may use outside data ({_listed(locations)}). If that has changed, add {_rerun_option(names)}"
     ]

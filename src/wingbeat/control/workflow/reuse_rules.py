@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -83,8 +84,10 @@ class ReuseRules:
         decision = await (self._of_task(root, call) if is_task else self._of_condition(call))
         if decision.reason and decision.overridable and plan.reuse & names_of(call.new):
             decision = Decision(warning=f" as you asked, although {decision.reason}")
-        if is_task and check_outputs and not decision.reason and (loss := await self.loss(old)):
-            return Decision(loss, lost=True)
+        if is_task and check_outputs and not decision.reason:
+            stored = await self._of_outputs(old)
+            if stored.reason or not decision.warning:
+                return stored
         return decision
 
     async def _of_condition(self, call: Repetition) -> Decision:
@@ -123,13 +126,19 @@ class ReuseRules:
 
     async def loss(self, record: ActionRecord) -> str:
         """Why the outputs of a task or trace cannot be reused, or empty."""
+        return (await self._of_outputs(record)).reason
+
+    async def _of_outputs(self, record: ActionRecord) -> Decision:
         uri, interface = outputs_of(record, await self._specs.of(record))
         expected = partial(self._has_inventory, record)
         try:
-            await self._checks.run(uri, partial(self._inventories.check, uri, interface, expected))
+            checked = await self._checks.run(uri, partial(self._inventories.check, uri, interface, expected))
         except (DataLost, OutsideStorage, EntryUnusable) as error:
-            return f"the outputs of run {origin_of(record).run} are incomplete: {error}"
-        return ""
+            return Decision(f"the outputs of run {origin_of(record).run} are incomplete: {error}", lost=True)
+        if checked and checked.added:
+            advice = f"to start without it, add --rerun {shlex.quote(record.name)}"
+            return Decision(warning=f", although {checked.added} was later added to its folder; {advice}")
+        return Decision()
 
     async def _has_inventory(self, record: ActionRecord) -> bool:
         try:

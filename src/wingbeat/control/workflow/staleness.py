@@ -8,6 +8,7 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain, islice
 
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction
 from msgspec.structs import replace
@@ -24,6 +25,7 @@ from wingbeat.control.data.code import (
 from wingbeat.control.data.input_digests import InputDigests, exact
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.tasks import current_specs
+from wingbeat.control.edits.access import location_in
 from wingbeat.control.edits.verdicts import Ignoring, TaskAccess, Verdict
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.image_changes import ComparableImages, ImageChanges
@@ -40,6 +42,7 @@ from wingbeat.sdk.walker import printable
 from wingbeat.storage import Storage
 
 _REMEMBERED = 64
+_SEARCHED_VALUES = 50
 _OTHER_INPUTS = "an input of the run changed"
 
 
@@ -202,6 +205,18 @@ class Staleness:
         """Of an earlier task, or of its new `spec`. None if its code was not analysed."""
         new = code_of(spec)
         return (await self._code.edits(code_of(await self._specs.of(task)), new)).access_of(*new.entry)
+
+    async def locations_in_inputs(self, call: ActionRecord) -> set[str]:
+        """The absolute paths and URL schemes among its first strings."""
+        inputs = await self._digests.read(call.input_uri)
+        values = [each.value for each in inputs.literals] if inputs else []
+        found = set()
+        for value in islice(values, _SEARCHED_VALUES):
+            found.add(location_in(value.scalar.primitive.string_value))
+            values.extend(islice(chain(value.collection.literals, value.map.literals.values()), _SEARCHED_VALUES))
+            if value.scalar.HasField("union"):
+                values.append(value.scalar.union.value)
+        return found - {""}
 
     async def _ignoring(
         self, root: ActionRecord, old_spec: bytes, spec: bytes, environments: Iterable[str] = ()

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import contextvars
 import dis
 import functools
+import gc
 import inspect
 import itertools
 import os
@@ -28,6 +30,13 @@ _DATA = (*_ARRAYS, "array", "collections", "datetime", "decimal", "fractions", "
 _OUTPUTS = ("_io", "logging", "rich", "tqdm", "wingbeat")
 """The packages whose objects change when a task prints or logs."""
 _ASSIGNMENTS = {dis.opmap["STORE_ATTR"], dis.opmap["STORE_SUBSCR"]}
+_MUTATING = frozenset(
+    {"add", "append", "appendleft", "clear", "discard", "extend", "insert", "pop", "popleft", "remove", "setdefault"}
+    | {"sort", "update"}
+)
+_CONTAINERS = (list, dict, set, collections.deque)
+MAX_CACHED = 10
+"""Results of one cached function."""
 _GENERATORS: dict[str, Callable[[Any], Any]] = {
     "random": lambda module: module.getstate(),
     "numpy.random": lambda module: module.get_state(legacy=False),
@@ -164,6 +173,7 @@ def _variables(trace: Any, classes: list[type]) -> Iterator[tuple[str, _Read]]:
     functions = [inspect.unwrap(trace)]
     owners: dict[Any, None] = dict.fromkeys(base for each in classes for base in _own_bases(each))
     seen: set[tuple[int, str]] = set()
+    cached: dict[str, Any] = {}
     for function in itertools.islice(functions, MAX_FUNCTIONS):
         for place, name, read in _mentioned(function, owners):
             if (place, name) in seen:
@@ -177,23 +187,50 @@ def _variables(trace: Any, classes: list[type]) -> Iterator[tuple[str, _Read]]:
             elif inspect.isroutine(value):
                 if inspect.isfunction(inner := inspect.unwrap(value)) and _is_own(inner.__module__):
                     functions.append(inner)
-                    if _is_shared_object(value, function):
-                        yield f"{name}()", functools.partial(_cached_result, value)
+                    owners[inner] = None
+                    if isinstance(value, functools._lru_cache_wrapper):
+                        cached[f"{name}()"] = value
             else:
                 owners.update(dict.fromkeys(_own_bases(type(value))))
                 yield name, read
+    if not cached:
+        return
+    getters = set(map(inspect.unwrap, cached.values()))
+    users = [each.__code__ for each in functions if each not in getters]
+    for name, getter in cached.items():
+        yield name, functools.partial(_identity, _cached_results(getter)[:MAX_CACHED])
+        yield name, functools.partial(_count_changeable, getter, users)
 
 
-def _is_shared_object(getter: Any, user: Any) -> bool:
-    """For a cached function without parameters, as in `get_settings().model = name`. To fill its cache is no change,
-    unless `user` may also assign to the result."""
-    if not hasattr(getter, "cache_info") or inspect.signature(getter).parameters:
-        return False
-    return bool(getter.cache_info().currsize) or not _ASSIGNMENTS.isdisjoint(user.__code__.co_code[::2])
+def _identity(value: Any) -> Any:
+    return value
 
 
-def _cached_result(getter: Any) -> Any:
-    return getter() if getter.cache_info().currsize else None
+def _cached_results(getter: Any) -> list[Any]:
+    """The objects that a function with `functools.lru_cache` shares between its callers."""
+    size = getter.cache_info().currsize
+    held = [each for each in gc.get_referents(getter) if each is not type(getter)]
+    if getter.cache_info().maxsize is None:
+        results = next((list(itertools.islice(each.values(), MAX_CELLS)) for each in held if type(each) is dict), [])
+    else:  # Each entry has its key, its result, and the type of its link.
+        entries = [each for each in held if type(each) is not type or each.__name__ != "_lru_list_elem"]
+        results = entries[1 : 2 * min(size, MAX_CELLS) : 2]
+    return [each for each in results if type(each) not in _SCALARS]
+
+
+def _count_changeable(getter: Any, users: list[types.CodeType]) -> int:
+    """A result that is new in the cache has no earlier state to compare, so it counts if `users` may change it."""
+    count = 0
+    for result in _cached_results(getter):
+        members = (
+            vars(base).get(name) for base in _own_bases(type(result)) for code in users for name in _names_in(code)
+        )
+        codes = [*users, *(each.__code__ for each in members if inspect.isfunction(each))]
+        parts = getattr(result, "__dict__", {}).values() if _is_own(type(result).__module__) else ()
+        assigns = any(not _ASSIGNMENTS.isdisjoint(code.co_code[::2]) for code in codes)
+        mutates = any(not _MUTATING.isdisjoint(_names_in(code)) for code in codes)
+        count += assigns or (mutates and any(isinstance(each, _CONTAINERS) for each in (result, *parts)))
+    return count
 
 
 def _own_bases(kind: type) -> list[type]:
@@ -205,6 +242,9 @@ def _mentioned(function: Any, owners: dict[Any, None]) -> Iterator[tuple[int, st
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         yield id(cell), name, functools.partial(_content, cell)
     names = _names_in(function.__code__)
+    defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+    if own := [each for each in defaults if isinstance(each, _CONTAINERS)]:
+        yield id(function), f"{function.__name__}.__defaults__", functools.partial(_identity, own)
     for name in names:
         if name in function.__globals__:
             yield id(function.__globals__), name, functools.partial(function.__globals__.get, name)
