@@ -102,7 +102,8 @@ def run(
             if problem:
                 echo(f"Warning: the run has started without a plan: {problem}", err=True)
             link = result.debug_url if values["debug"] else None
-            session.end(started, session.follow(started, own=own, link=link), own, plan)
+            outcome = session.follow(started, own=own, link=link, plan=printer.plan if printer else None)
+            session.end(started, outcome, own, plan)
         if isinstance(result, launcher.Failed) and not result.local:
             raise not_started(connection, result)
         if result:

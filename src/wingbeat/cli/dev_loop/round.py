@@ -66,7 +66,6 @@ class RoundSession(Session):
         self._may_start = threading.Event()
         self._has_ended = False
         self._tree = Tree()
-        self._plan: RecoveryPlan | None = None
 
     def execute(self, *, afresh: bool) -> None:
         self._workflow.sdk.revive()
@@ -106,9 +105,9 @@ class RoundSession(Session):
         if printer and printer.problem:
             echo(f"Warning: the run has started without a plan: {printer.problem}", err=True)
         run, own = started_run(connection, result, values), own_arguments(connection, values, arguments)
-        self._plan = printer.plan if printer else None
-        outcome = self.follow(run, own=own, link=result.debug_url if values["debug"] else None)
-        _show_ending(run, outcome, self._plan)
+        plan = printer.plan if printer else None
+        outcome = self.follow(run, own=own, link=result.debug_url if values["debug"] else None, plan=plan)
+        _show_ending(run, outcome, plan)
         if ending.succeeded(outcome):
             return Ended(succeeded=True)
         # A recovery searches only the last few runs of a chain, so one that computed nothing must not lengthen it.
@@ -163,7 +162,6 @@ class RoundSession(Session):
 
     def _on_follow(self, run: Run, follower: Follower) -> None:
         self._tree = follower.tree
-        follower.known_warnings = self._plan.warnings if self._plan else ()
         self._report(Following(run.name, self._is_build))
 
     def _report(self, event: RoundEvent) -> None:

@@ -25,6 +25,7 @@ from wingbeat.cli.terminal import echo
 from wingbeat.text import safe
 
 if TYPE_CHECKING:
+    from wingbeat.resources.reuse import RecoveryPlan
     from wingbeat.server.console.outcome import Outcome
 
 json_option = click.option(
@@ -77,12 +78,20 @@ class Session:
         raise KeyboardInterrupt
 
     def follow(
-        self, run: Run, *, is_build: bool = False, own: Sequence[str] = (), link: Callable[[], str | None] | None = None
+        self,
+        run: Run,
+        *,
+        is_build: bool = False,
+        own: Sequence[str] = (),
+        link: Callable[[], str | None] | None = None,
+        plan: RecoveryPlan | None = None,
     ) -> Outcome:
-        """Shows the run until it ends. `own` are the arguments that started it. `link` waits for its debugger's URL."""
+        """Shows the run until it ends. `own` are the arguments that started it. `link` waits for its debugger's URL.
+        `plan` has just been printed."""
         with self._one_view:
             self._followed, self._is_build, self._view = run, is_build, (view := _view())
             follower = Follower(run, view)
+            follower.known_warnings = plan.warnings if plan else ()
             try:
                 self._on_follow(run, follower)
                 view.say(safe(f"{self._title} {run.name}: {run.url}"))
