@@ -29,6 +29,7 @@ def pieces(fail_at=None):
 
     def counting(connection, event):
         if isinstance(event, h11.Request):
+            ended.discard(connection)
             assert b"content-length" in dict(event.headers) and b"transfer-encoding" not in dict(event.headers)
         if isinstance(event, h11.Data):
             assert connection not in ended and len(event.data) <= MIB, f"not in blocks: {sizes[-1:]}, {len(event.data)}"
