@@ -79,6 +79,19 @@ def test_a_call_follows_the_task_group_before_it(main):
 def test_the_plan_names_a_grown_folder_the_use_of_the_runs_name_and_outside_sources(main):
     main(body := "await put(await folder()); return await total('/srv/missing.txt')")
     plan = main(body, "--dry-run")
-    assert "`folder` used the name of the earlier run" in plan["warnings"][0]
+    assert "`folder` used the name, version or start time of the earlier run" in plan["warnings"][0]
     assert "late.txt was later added to its folder" in plan["warnings"][1]
-    assert plan["notes"][0].startswith("`total` may use outside data (/srv/missing.txt")
+    assert plan["notes"][0].startswith("`total` may use outside data, through /srv/missing.txt")
+
+
+def test_the_advice_for_a_nested_writer_gives_the_result_of_a_fresh_run(main):
+    fresh = main(body := "await prepare(); await double(); return await total()")
+    (warning,) = main(body, "--dry-run --rerun double")["warnings"]
+    assert main(body, f"--rerun double {warning.partition('If so, add ')[2]}")["outputs"] == fresh["outputs"]
+
+
+def test_a_caught_failure_is_a_warning_and_an_unanswered_question_is_asked_again(main):
+    main(body := "return await tolerant() + await review()")
+    done = main(body)
+    assert names(done["recovery"]["ran"]) == ["review", "ok"]
+    assert [each for each in done["warnings"] if "--rerun broken" in each]

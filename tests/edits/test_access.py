@@ -39,6 +39,11 @@ def test_what_is_not_known_to_only_read_may_write(code):
         ("json.load(open(Path(__file__).parent / 'settings.json'))", []),
         ("pd.read_csv(url)", ["a computed path"]),
         ("Path(settings['folder'], 'rows.txt').read_text()", ["a computed path"]),
+        ("open(await file.download()), [open(each) for each in Path(await folder.download()).iterdir()]", []),
+        ("open(await file.download()), open(lookup)", ["a computed path"]),
+        ("pd.Timestamp.today(), model.version", ["the date"]),
+        ("flyte.ctx().run_start_time", ["run name"]),
+        ("flyte.ctx().version", ["run name"]),
         ("flyte.ctx().action.run_name", ["run name"]),
     ],
 )

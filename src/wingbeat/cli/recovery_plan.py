@@ -52,11 +52,12 @@ class PlanPrinter:
         from google.protobuf.json_format import MessageToDict
 
         request = draft.request
+        values = [*draft.inputs, *(each.value for each in request.run_spec.envs.values if not each.key.startswith("_"))]
         body = {
             "project": request.run_id.project or request.project_id.name,
             "domain": request.run_id.domain or request.project_id.domain,
             "run": MessageToDict(request),
-            "outside_files": outside_files(draft.root, draft.bundled, draft.inputs) if draft.root else {},
+            "outside_files": outside_files(draft.root, draft.bundled, values) if draft.root else {},
         }
 
         def ask() -> RecoveryPlan:

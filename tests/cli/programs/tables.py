@@ -75,3 +75,24 @@ async def folder() -> flyte.io.Dir:
 async def put(into: flyte.io.Dir) -> None:
     async with flyte.io.File(path=f"{into.path}/late.txt").open("wb") as file:
         await file.write(b"1")
+
+
+@env.task
+async def prepare() -> int:
+    return await load()
+
+
+@env.task
+async def broken() -> int:
+    raise ConnectionError
+
+
+@env.task
+async def tolerant() -> int:
+    return len(await asyncio.gather(broken(), return_exceptions=True))
+
+
+@env.task
+async def review() -> int:
+    condition = await flyte.new_condition.aio("ok", data_type=bool, timeout=1)
+    return len(await asyncio.gather(condition.wait.aio(), return_exceptions=True))

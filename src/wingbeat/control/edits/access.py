@@ -10,7 +10,7 @@ import re
 from functools import lru_cache
 
 from wingbeat.control.edits.uses import file_name_of
-from wingbeat.control.edits.verdicts import VARIABLES
+from wingbeat.control.edits.verdicts import CLOCK, VARIABLES
 from wingbeat.control.edits.vocabulary import Names, traits_of
 
 _LOCAL = Names("""
@@ -32,6 +32,7 @@ _CLIENTS = Names("""
     flyte.storage os.path.expanduser pandas.read_sql* pathlib.Path.home polars.read_database*
 """)
 _VARIABLES = Names("os.environ os.getenv")
+_CLOCK = Names("datetime.*.*now datetime.*.today pandas.Timestamp.now pandas.Timestamp.today time.strftime")
 _WRITING = Names("""
     FileHandler bulk_* callproc commit copy2 copy_expert copy_from copyfile* copytree create_all create_table delete
     delete_* drop_all dump exec_driver_sql execute execute_* executemany executescript extractall hardlink_to imwrite
@@ -47,7 +48,13 @@ _READING = Names("""
 """Functions whose first argument is a path."""
 _PATH_METHODS = Names("exists glob is_dir is_file iterdir open read_bytes read_text rglob stat")
 _OF_OPEN_FILES = Names("json pickle tomllib yaml tempfile")
-RUN_ATTRIBUTES = frozenset({"run_base_dir", "run_name"})
+RUN_ATTRIBUTES = frozenset({"action", "code_bundle", "run_base_dir", "run_name", "run_start_time", "version"})
+"""Those of `flyte.ctx()` that differ between runs."""
+_OWN_FILES = frozenset(
+    {"DataFrame", "Dir", "File", "NamedTemporaryFile", "TemporaryDirectory", "mkdtemp", "mkstemp"}
+    | {"download", "download_sync"}
+)
+"""The types and functions that give a task its inputs and scratch files."""
 _WRITE_MODE = re.compile(r"[bt]?(?:[wax]|r[bt]?\+)[bt+]*(?::\w+)?")
 _QUERY = re.compile(r"\s*(?:select|with)\b(?!.*\b(?:create|delete|drop|into|update)\b)", re.IGNORECASE | re.DOTALL)
 _LOCATION = re.compile(r"[a-z][a-z0-9+]{1,20}://|(?:~|/[\w.-]{1,40})/[\w./-]{1,100}|/(?:data|mnt|scratch|shared)\b")
@@ -64,6 +71,8 @@ def location_of(name: str) -> str:
     """The library through which it may reach outside data, or empty."""
     if name in _VARIABLES:
         return VARIABLES
+    if name in _CLOCK:
+        return CLOCK
     return name.partition(".")[0] if name in _CLIENTS or is_unfamiliar(name) else ""
 
 
@@ -92,7 +101,12 @@ def call_writes(call: ast.Call, word: str, name: str) -> bool:
     return is_writing(word, name)
 
 
-def reads_computed_path(call: ast.Call, word: str, name: str) -> bool:
+@lru_cache(maxsize=1)
+def has_context(statement: ast.AST) -> bool:
+    return not {"ctx", "TaskContext"}.isdisjoint(_words_in(statement))
+
+
+def reads_computed_path(call: ast.Call, word: str, name: str, statement: ast.AST) -> bool:
     if not _is_reading(word, name):
         return False
     path = (
@@ -100,7 +114,32 @@ def reads_computed_path(call: ast.Call, word: str, name: str) -> bool:
         if name
         else getattr(call.func, "value", None)
     )
-    return path is not None and not isinstance(path, ast.Constant) and not _is_relative(path)
+    if path is None or isinstance(path, ast.Constant) or _is_relative(path):
+        return False
+    return _own_paths(statement).isdisjoint(_words_in(path))
+
+
+@lru_cache(maxsize=1)
+def _own_paths(statement: ast.AST) -> set[str]:
+    """The words that lead to inputs and scratch files, with the variables that are derived from them."""
+    bindings: list[tuple[ast.expr, set[str]]] = []
+    for node in ast.walk(statement):
+        match node:
+            case ast.arg(arg=name, annotation=ast.expr() as value) | ast.Assign([ast.Name(name)], value):
+                bindings.append((value, {name}))
+            case ast.For(target, value) | ast.AsyncFor(target, value) | ast.comprehension(target, value):
+                bindings.append((value, _words_in(target)))
+            case ast.withitem(value, ast.expr() as target):
+                bindings.append((value, _words_in(target)))
+    own = set(_OWN_FILES)
+    for value, names in sorted(bindings, key=lambda each: each[0].lineno):
+        if not own.isdisjoint(_words_in(value)):
+            own |= names
+    return own
+
+
+def _words_in(node: ast.AST) -> set[str]:
+    return {getattr(each, "id", "") or getattr(each, "attr", "") for each in ast.walk(node)} - {""}
 
 
 @lru_cache(maxsize=4096)

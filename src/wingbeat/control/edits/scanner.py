@@ -116,7 +116,7 @@ class Scanner:
             scope.into.writes = node.attr
         chain = chain_of(node)
         for word in chain[1:] or [node.attr]:
-            if word in access.RUN_ATTRIBUTES:
+            if word in access.RUN_ATTRIBUTES and access.has_context(self._statement.node):
                 scope.into.locations.add(RUN_NAME)
             if (reach := _reach_of_attribute(word)) and not (reach is Reach.FILES and use is Use.OPENS):
                 scope.into.reaches.setdefault(reach, word)
@@ -203,7 +203,7 @@ class Scanner:
         is_bundled = meaning.is_task or (meaning.is_function and not meaning.external)
         if not is_bundled and access.call_writes(node, word, meaning.external):
             scope.into.writes = meaning.external or word
-        elif not is_bundled and access.reads_computed_path(node, word, meaning.external):
+        elif not is_bundled and access.reads_computed_path(node, word, meaning.external, self._statement.node):
             scope.into.locations.add(COMPUTED)
         if word in ("query", "eval") and not (node.args and isinstance(node.args[0], ast.Constant)):
             scope.into.evaluates = True

@@ -12,8 +12,9 @@ VARIABLES = "os.environ"
 """Among the locations of an `Access`: whatever an environment variable names."""
 COMPUTED = "a computed path"
 """Likewise: a file or URL whose name is not written out."""
+CLOCK = "the date"
 RUN_NAME = "run name"
-"""Likewise: whatever is named after the run."""
+"""Likewise: whatever is named after the run, its version or its start."""
 
 
 class Ignoring(enum.IntEnum):

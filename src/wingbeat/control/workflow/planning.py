@@ -9,12 +9,10 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from flyteidl2.core.interface_pb2 import TypedInterface
-
 from wingbeat.catalog.locations import may_name_data
 from wingbeat.control.data.code import code_of
 from wingbeat.control.data.specs import Specs
-from wingbeat.control.edits.verdicts import COMPUTED, RUN_NAME, VARIABLES, Access
+from wingbeat.control.edits.verdicts import CLOCK, COMPUTED, RUN_NAME, VARIABLES, Access
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.counterparts import Match
 from wingbeat.control.workflow.recovery import Recovery
@@ -32,6 +30,7 @@ CHECKED_CALLS = 100
 """Of one task, whose stored files the plan checks. The recovery checks all."""
 DEPTH = 100
 _LISTED = 8
+_ADVISED = 3
 
 
 @dataclass
@@ -113,7 +112,7 @@ class _OutsideUse:
             return False
         if not (self.returns_data or other.returns_data):
             return True
-        named = set(self.locations) - {COMPUTED}
+        named = set(self.locations) - {CLOCK, COMPUTED}
         return any(a.startswith(b) or b.startswith(a) for a in named for b in other.locations)
 
 
@@ -146,7 +145,7 @@ class Planner:
         project that the bundle lacks, with the time of their last change."""
         roots = [await self._records.get(run.action(ROOT_ACTION)) for run in chain]
         await self._visit(_Parent(_Call(roots, roots[0]), spec, _Order(), _Order()))
-        kept = [await self._outside_use(parent, call, runs=False) for parent, call in self._kept.values()]
+        kept = [await self._outside_use(parent, call, with_calls=False) for parent, call in self._kept.values()]
         readers = {f"`{each.call.old.name}`" for each in kept if each.locations}
         for name, followers in self._reused_after.items():
             (self._warnings if readers.isdisjoint(followers) else self._outside_warnings).append(
@@ -181,7 +180,7 @@ class Planner:
                 self._run[call.old.name, decision.reason, await self._override(parent, call, decision)] += 1
                 await self._will_run(parent, call)
             else:
-                self._will_reuse(parent, call, decision)
+                await self._will_reuse(parent, call, decision)
                 reusable[call.old.name] = call
             if decision.reason or parent.reruns.before(call):
                 self._later[call.old.name] = (parent, call, bool(decision.reason))
@@ -218,7 +217,7 @@ class Planner:
         creators: dict[str, None] = {}
         changers = []
         for name, (parent, call, runs) in self._later.items():
-            use = await self._outside_use(parent, call, runs=runs)
+            use = await self._outside_use(parent, call, with_calls=not runs)
             earlier = (each for each in writers if end_of(each.call.origin) <= time_of(call.origin))
             before = [each.call.old.name for each in earlier if use.may_overwrite(each)]
             if name in before and parent.reruns.before(call) in ("", name):  # A loop only continues.
@@ -238,8 +237,7 @@ class Planner:
             f"does not restore. If so, add {_rerun_option(creators)}"
         ]
 
-    async def _outside_use(self, parent: _Parent, call: _Call, *, runs: bool) -> _OutsideUse:
-        """The calls below one that `runs` are judged by themselves."""
+    async def _outside_use(self, parent: _Parent, call: _Call, *, with_calls: bool) -> _OutsideUse:
         old, staleness = call.origin, self._recovery.staleness
         if old.action_type == ActionType.CONDITION:
             return _OutsideUse(call, writes=False)
@@ -254,11 +252,9 @@ class Planner:
         if old.action_type == ActionType.TRACE:
             access = of_task.traces.get(old.name, Access())
         else:
-            access = of_task.own if runs else of_task.with_calls
+            access = of_task.with_calls if with_calls else of_task.own
         locations = {*access.locations, *await staleness.locations_in_inputs(old)}
-        if _takes_files(interface):  # It opens their local copies.
-            locations.discard(COMPUTED)
-        writes = bool(access.write or (returns_nothing and locations))
+        writes = bool(access.write or (returns_nothing and set(access.locations) - {CLOCK, RUN_NAME}))
         returns_data = may_name_data(interface)
         if writes and old.phase in wire.SUCCESS_PHASES:
             returns_data = await self._recovery.reruns.returns_data(old)
@@ -284,18 +280,35 @@ class Planner:
             parent.changed.add(call, old.name)
         parent.reruns.add(call, old.name)
 
-    def _will_reuse(self, parent: _Parent, call: _Call, decision: Decision) -> None:
+    async def _will_reuse(self, parent: _Parent, call: _Call, decision: Decision) -> None:
         name = call.old.name
         self._reusable[name] += 1
-        if call.old.action_type != ActionType.CONDITION:
-            self._kept.setdefault(name, (parent, call))
-            parent.reused.setdefault(name, call)
         if decision.warning:
             self._warnings.append(f"`{name}` will be reused{decision.warning}")
-        if (earlier := parent.reruns.before(call)) not in ("", name):
-            self._reused_after.setdefault(earlier, {})[f"`{name}`"] = None
+        earlier = parent.reruns.before(call)
+        below = await self._first_calls_below(parent, call) if self._reusable[name] <= CHECKED_CALLS else []
+        for caller, each in [(parent, call), *below]:
+            if each.old.action_type != ActionType.CONDITION:
+                self._kept.setdefault(each.old.name, (caller, each))
+                parent.reused.setdefault(each.old.name, call)
+            if earlier not in ("", name):
+                self._reused_after.setdefault(earlier, {})[f"`{each.old.name}`"] = None
         if self._oldest is None or call.origin.created_at < self._oldest.created_at:
             self._oldest = call.origin
+
+    async def _first_calls_below(self, parent: _Parent, top: _Call) -> list[tuple[_Parent, _Call]]:
+        """One of each name. Advice must name them, because `--rerun` of a task still reuses its calls."""
+        found, names = [(parent, top)], {top.old.name}
+        for caller, call in found:
+            if call.old.action_type == ActionType.TASK and (children := await self._records.children(call.origin.id)):
+                task = _Parent(
+                    call, await self._recovery.staleness.next_spec(call.old, caller.spec), _Order(), _Order()
+                )
+                for child in children:
+                    if child.name not in names:
+                        names.add(child.name)
+                        found.append((task, _Call([child], await self._origin(child))))
+        return found[1:]
 
     async def _judge(self, root: ActionRecord, parent: _Parent, call: _Call) -> Decision:
         old, recovery = call.old, self._recovery
@@ -423,18 +436,12 @@ class Planner:
         return notes
 
 
-def _takes_files(interface: TypedInterface) -> bool:
-    types = (each.value.type for each in interface.inputs.variables)
-    kinds = (each.collection_type if each.HasField("collection_type") else each for each in types)
-    return any(each.WhichOneof("type") in ("blob", "structured_dataset_type") for each in kinds)
-
-
 def _named_after_run(kept: list[_OutsideUse]) -> list[str]:
-    """The warning about reused calls that read the name of their run, if there are any."""
+    """The warning about reused calls that read the identity of their run, if there are any."""
     if not (names := [each.call.old.name for each in kept if RUN_NAME in each.locations]):
         return []
     return [
-        f"{_quoted(names)} used the name of the earlier run. If a later task expects the new name, add "
+        f"{_quoted(names)} used the name, version or start time of the earlier run. For the new ones, add "
         f"{_rerun_option(names)}"
     ]
 
@@ -446,12 +453,13 @@ def _unchecked_data(kept: list[_OutsideUse]) -> list[str]:
         return []
     locations = sorted({location for each in kept for location in each.locations} - {VARIABLES, RUN_NAME})
     return [
-        f"{_quoted(names)} may use outside data ({_listed(locations)}). If that has changed, add {_rerun_option(names)}"
+        f"{_quoted(names)} may use outside data, through {_listed(locations)}. If that has changed, add "
+        f"{_rerun_option(names)}"
     ]
 
 
 def _rerun_option(names: Collection[str]) -> str:
-    return f"--rerun {shlex.quote(min(names))}" if len(names) == 1 else "--rerun TASK"
+    return " ".join(f"--rerun {shlex.quote(name)}" for name in names) if len(names) <= _ADVISED else "--rerun TASK"
 
 
 def _quoted(names: Collection[str]) -> str:

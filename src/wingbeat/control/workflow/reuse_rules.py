@@ -122,6 +122,9 @@ class ReuseRules:
             return Decision(warning=f", although its input {printable(rewritten)} has changed since")
         if image := moving_image(call.spec, below):
             return Decision(warning=f", although the tag of the image {image} may have moved")
+        if below.caught:
+            advice = f"to try that again, add --rerun {shlex.quote(below.caught)}"
+            return Decision(warning=f", although a call of `{below.caught}` had failed in it; {advice}")
         return Decision()
 
     async def loss(self, record: ActionRecord) -> str:

@@ -35,7 +35,7 @@ from wingbeat.control.workflow.secret_versions import SecretVersions
 from wingbeat.database import Connection, Database, RecordNotFound, RecordQuery, Records, get_record, list_attempts
 from wingbeat.database.run_facts import Fact, facts_of
 from wingbeat.pacing import paced
-from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, CacheStatus, RunId, TaskId
+from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionRecord, ActionType, CacheStatus, RunId, TaskId
 from wingbeat.resources.event_data import CacheHit, IncompleteOutputs
 from wingbeat.sdk.replay.contract import question_of
 from wingbeat.sdk.walker import printable
@@ -56,6 +56,8 @@ class Descendants:
     environments: set[str] = field(default_factory=set)
     moving_image: str = ""
     failed: bool = False
+    caught: str = ""
+    """The name of one that failed or timed out."""
     cached: bool = False
     answered: bool = False
     """Whether one of them is a condition that got an answer."""
@@ -63,6 +65,7 @@ class Descendants:
     def add(self, other: Descendants) -> None:
         self.stale, self.moving_image = self.stale or other.stale, self.moving_image or other.moving_image
         self.failed, self.cached = self.failed or other.failed, self.cached or other.cached
+        self.caught = self.caught or other.caught
         self.answered |= other.answered
         self.names |= other.names
         self.environments |= other.environments
@@ -327,6 +330,7 @@ class Staleness:
             environments={record.environment},
             moving_image=moving_image(spec, Descendants()),
             failed=record.phase not in wire.SUCCESS_PHASES,
+            caught=record.name if record.phase in (ActionPhase.FAILED, ActionPhase.TIMED_OUT) else "",
             cached=record.cache_status == CacheStatus.HIT,
             answered=record.action_type == ActionType.CONDITION and record.phase in wire.SUCCESS_PHASES,
         )
@@ -340,6 +344,8 @@ class Staleness:
         callers_spec = await self._specs.of(caller)
         if record.action_type == ActionType.TRACE and record.recovered_from:
             return await self.of_trace(root, record, callers_spec)
+        if record.action_type == ActionType.CONDITION and record.phase == ActionPhase.TIMED_OUT:
+            return f"nobody had answered `{record.name}` in time"
         if record.action_type != ActionType.TASK:
             return ""
         spec = await self._specs.of(record)
