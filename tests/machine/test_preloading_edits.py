@@ -120,3 +120,9 @@ async def test_a_varying_variable_above_the_body_leaves_the_top_of_the_file_prel
 async def test_an_import_error_is_raised_in_the_body(lab, machine):
     opening = "try:\n        import networkx, absent\n    except ImportError as error: networkx.MODE = error.name"
     assert await lab.run(machine, 2, files=in_body(opening=opening)) == ["absent cold", "absent warm"]
+
+
+@pytest.mark.parametrize("call", ["os.putenv('MODE', 'native')", "os.unsetenv('MODE')"])
+async def test_a_write_that_bypasses_os_environ_is_not_replayed_into_it(lab, machine, call):
+    assert await lab.run(machine, 3, f"{call}\nimport networkx", env={"MODE": "given"}) == ["given cold"] * 3
+    assert "above the import" in lab.note

@@ -152,7 +152,8 @@ class DevLoop:
             return
         self._keyboard.listen()
         if outputs:
-            echo(safe(f"Not rerunning for {_names(outputs)}: changed during the run, perhaps by a task."))
+            advice = " To use it, press r." if self._keyboard.is_present else ""
+            echo(safe(f"Not rerunning for {_names(outputs)}: changed during the run, perhaps by a task.{advice}"))
         waiting = "Waiting for a key." if self._manual else "Waiting for a save."
         keys = " r: run again, f: run all afresh, a: abort, q: quit" if self._keyboard.is_present else ""
         echo(style(waiting + keys, dim=True))

@@ -122,7 +122,7 @@ class RoundSession(Session):
             self._report(Began())
             self._connection = connect(values)
             if self._is_source_gone() and self._source != values["recover"]:  # A mistyped --recover is an error.
-                echo(safe(f"Run {self._source} is not in this server and project, so nothing is recovered."))
+                echo(safe(f"Run {self._source} is not in this server, project and domain, so nothing is recovered."))
                 self._source = ""
         self._connection.server.unset_other_login()
 

@@ -101,6 +101,8 @@ class LoadWatcher:
     def _write(self, original: Callable[..., None], name: Any, *value: Any) -> None:
         original(name, *value)
         if os.fsdecode(name) not in PRIVATE_VARIABLES:
+            if sys._getframe(2).f_globals is not vars(os):
+                self.bypassed_environ(original.__name__)
             self.wrote(os.fsdecode(name), os.fsdecode(value[0]) if value else None)
 
     def _load(self, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -172,6 +174,9 @@ class LoadWatcher:
 
     def entering_body(self) -> None:
         """The task's function is about to run."""
+
+    def bypassed_environ(self, function: str) -> None:
+        """The next write is seen by native code, but not in `os.environ`."""
 
     def wrote(self, name: str, value: str | None) -> None:
         raise NotImplementedError

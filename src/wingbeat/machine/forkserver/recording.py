@@ -210,6 +210,10 @@ class Recorder(LoadWatcher):
             if "/" in file and not file.startswith(self._installed + self._private[1:])
         }
 
+    def bypassed_environ(self, function: str) -> None:
+        if threading.get_ident() not in self._inside:
+            self._stopped = self._stopped or f"the task calls os.{function} above the import"
+
     def wrote(self, name: str, value: str | None) -> None:
         steps = self._inside.get(threading.get_ident(), self._steps)
         steps.append(Step(self._origin(self._importing), variable=name, value=value))

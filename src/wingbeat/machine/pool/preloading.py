@@ -257,6 +257,8 @@ class Preloading:
         profile.follow(earlier)
         self._keep(lookup.chosen, profile, token)
         launch.imports = profile.describe() + ("; restarted in a fresh interpreter" * profile.restarted)
+        if lookup.borrowed and not profile.restarted:
+            launch.imports = f"restarted, because an edit may affect the imports; {launch.imports}".removesuffix("; ")
         if token.startswith(APP_TOKEN) and profile.preloads:
             # No request should wait for it.
             self._pool.prepare(
