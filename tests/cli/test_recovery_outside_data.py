@@ -95,3 +95,10 @@ def test_a_caught_failure_is_a_warning_and_an_unanswered_question_is_asked_again
     done = main(body)
     assert names(done["recovery"]["ran"]) == ["review", "ok"]
     assert [each for each in done["warnings"] if "--rerun broken" in each]
+
+
+def test_the_plan_names_a_reused_random_name_and_a_possible_cache_hit(main):
+    main(body := "await put(flyte.io.Dir(path=await new_folder())); return await cached()")
+    plan = main(body, "--dry-run --rerun put")
+    assert plan["warnings"][0].endswith("--rerun new_folder")
+    assert plan["notes"] == ["`cached` may get a cache hit instead; to prevent that, add --rerun cached"]

@@ -122,10 +122,11 @@ def test_a_difference_shows_both_values_without_secrets(old, new, expected):
 def test_new_files_are_found_once_however_soon_they_follow_a_scan(tmp_path):
     (tmp_path / "old" / "deep").mkdir(parents=True)
     folder = WorkingFolder(tmp_path)
-    for name in ("a", "old/deep/b", "new/c", "new/d"):
+    for name in ("a", "old/deep/b", "new/c", "new/.d"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
-        (tmp_path / name).with_name(".hidden").touch()
+        (hidden := (tmp_path / name).with_name(".cache")).mkdir(exist_ok=True)
+        (hidden / "entry").touch()
         assert (folder.changes(), folder.changes()) == (([name], []), ([], []))
     shutil.rmtree(tmp_path / "old")
     (tmp_path / "a").write_text("more")

@@ -96,3 +96,13 @@ async def tolerant() -> int:
 async def review() -> int:
     condition = await flyte.new_condition.aio("ok", data_type=bool, timeout=1)
     return len(await asyncio.gather(condition.wait.aio(), return_exceptions=True))
+
+
+@env.task
+async def new_folder() -> str:
+    return flyte.io.Dir.new_remote().path
+
+
+@env.task(cache="auto")
+async def cached() -> int:
+    return 1

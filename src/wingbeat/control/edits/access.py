@@ -10,7 +10,7 @@ import re
 from functools import lru_cache
 
 from wingbeat.control.edits.uses import file_name_of
-from wingbeat.control.edits.verdicts import CLOCK, VARIABLES
+from wingbeat.control.edits.verdicts import CLOCK, NEW_NAME, VARIABLES
 from wingbeat.control.edits.vocabulary import Names, traits_of
 
 _LOCAL = Names("""
@@ -33,6 +33,7 @@ _CLIENTS = Names("""
 """)
 _VARIABLES = Names("os.environ os.getenv")
 _CLOCK = Names("datetime.*.*now datetime.*.today pandas.Timestamp.now pandas.Timestamp.today time.strftime")
+_NEW_NAMES = Names("flyte.io.*.new_remote os.getpid random secrets tempfile time.time* uuid")
 _WRITING = Names("""
     FileHandler bulk_* callproc commit copy2 copy_expert copy_from copyfile* copytree create_all create_table delete
     delete_* drop_all dump exec_driver_sql execute execute_* executemany executescript extractall hardlink_to imwrite
@@ -48,7 +49,9 @@ _READING = Names("""
 """Functions whose first argument is a path."""
 _PATH_METHODS = Names("exists glob is_dir is_file iterdir open read_bytes read_text rglob stat")
 _OF_OPEN_FILES = Names("json pickle tomllib yaml tempfile")
-RUN_ATTRIBUTES = frozenset({"action", "code_bundle", "run_base_dir", "run_name", "run_start_time", "version"})
+RUN_ATTRIBUTES = frozenset(
+    {"action", "code_bundle", "output_path", "raw_data_path", "run_base_dir", "run_name", "run_start_time", "version"}
+)
 """Those of `flyte.ctx()` that differ between runs."""
 _OWN_FILES = frozenset(
     {"DataFrame", "Dir", "File", "NamedTemporaryFile", "TemporaryDirectory", "mkdtemp", "mkstemp"}
@@ -73,6 +76,8 @@ def location_of(name: str) -> str:
         return VARIABLES
     if name in _CLOCK:
         return CLOCK
+    if name in _NEW_NAMES:
+        return NEW_NAME
     return name.partition(".")[0] if name in _CLIENTS or is_unfamiliar(name) else ""
 
 

@@ -13,6 +13,8 @@ VARIABLES = "os.environ"
 COMPUTED = "a computed path"
 """Likewise: a file or URL whose name is not written out."""
 CLOCK = "the date"
+NEW_NAME = "new name"
+"""Likewise: a name that is drawn anew in each run."""
 RUN_NAME = "run name"
 """Likewise: whatever is named after the run, its version or its start."""
 

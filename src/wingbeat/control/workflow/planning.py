@@ -5,16 +5,23 @@ from __future__ import annotations
 import datetime as dt
 import shlex
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from wingbeat.catalog.locations import may_name_data
 from wingbeat.control.data.code import code_of
 from wingbeat.control.data.specs import Specs
-from wingbeat.control.edits.verdicts import CLOCK, COMPUTED, RUN_NAME, VARIABLES, Access
+from wingbeat.control.edits.verdicts import Access
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.counterparts import Match
+from wingbeat.control.workflow.outside_data import (
+    OutsideUse,
+    listed,
+    named_after_run,
+    quoted,
+    rerun_option,
+    unchecked_data,
+)
 from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.recovery_plan import Receipt, plan_of, with_reuse_of_unchanged
 from wingbeat.control.workflow.reruns import Ends, end_of, time_of
@@ -22,15 +29,13 @@ from wingbeat.control.workflow.reuse_rules import Decision, Repetition, outputs_
 from wingbeat.control.workflow.staleness import origin_of
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.pacing import paced
-from wingbeat.resources import ROOT_ACTION, ActionRecord, ActionType, RunId
+from wingbeat.resources import ROOT_ACTION, ActionRecord, ActionType, CacheStatus, RunId
 from wingbeat.resources.records import Rerun
 from wingbeat.resources.reuse import REUSE_UNCHANGED, Calls, PlannedCalls, RecoveryPlan
 
 CHECKED_CALLS = 100
 """Of one task, whose stored files the plan checks. The recovery checks all."""
 DEPTH = 100
-_LISTED = 8
-_ADVISED = 3
 
 
 @dataclass
@@ -97,25 +102,6 @@ class _Parent:
     """The first reusable call of each name below it."""
 
 
-@dataclass
-class _OutsideUse:
-    """What a call may do to data outside its inputs and outputs."""
-
-    call: _Call
-    writes: bool
-    locations: Collection[str] = ()
-    returns_data: bool = False
-
-    def may_overwrite(self, other: _OutsideUse) -> bool:
-        """Every call that returns a file writes one, so it counts only if both name the same location."""
-        if not (self.writes and other.writes):
-            return False
-        if not (self.returns_data or other.returns_data):
-            return True
-        named = set(self.locations) - {CLOCK, COMPUTED}
-        return any(a.startswith(b) or b.startswith(a) for a in named for b in other.locations)
-
-
 class Planner:
     """Makes the plan of one recovery, and stores nothing. `root` is the record that its root action would have.
 
@@ -137,6 +123,8 @@ class Planner:
         """The first reusable call of each name."""
         self._later: dict[str, tuple[_Parent, _Call, bool]] = {}
         """The last call of a name that runs, follows one that does, or has a changed parent; and whether it runs."""
+        self._cached: dict[str, None] = {}
+        """The cached tasks that are not reused, other than by request."""
         self._oldest: ActionRecord | None = None
         """Of the actions that computed a reusable result."""
 
@@ -146,17 +134,17 @@ class Planner:
         roots = [await self._records.get(run.action(ROOT_ACTION)) for run in chain]
         await self._visit(_Parent(_Call(roots, roots[0]), spec, _Order(), _Order()))
         kept = [await self._outside_use(parent, call, with_calls=False) for parent, call in self._kept.values()]
-        readers = {f"`{each.call.old.name}`" for each in kept if each.locations}
+        readers = {f"`{each.call.name}`" for each in kept if each.locations}
         for name, followers in self._reused_after.items():
             (self._warnings if readers.isdisjoint(followers) else self._outside_warnings).append(
-                f"`{name}` runs first, so the reuse of {_listed(list(followers))} depends on equal inputs. If a task "
+                f"`{name}` runs first, so the reuse of {listed(list(followers))} depends on equal inputs. If a task "
                 f"reads other data that `{name}` writes, add --rerun TASK"
             )
         unseen = [
             *await self._edited(outside_files),
             *await self._installed(),
             *await self._changed_in_place(kept, roots[0], spec),
-            *_named_after_run(kept),
+            *named_after_run(kept),
             *self._outside_warnings,
         ]
         running = Counter[str]()
@@ -167,7 +155,7 @@ class Planner:
             source=chain[0].run,
             reusable=tuple(Calls(name, count) for name, count in self._reusable.items()),
             run=tuple(PlannedCalls(name, count, reason, option) for (name, reason, option), count in self._run.items()),
-            notes=(*await self._notes(roots[0], spec), *_unchecked_data(kept)),
+            notes=(*await self._notes(roots[0], spec), *unchecked_data(kept)),
             warnings=tuple(dict.fromkeys([*unseen, *self._warnings])),
             receipt=Receipt.of(expected, list(dict.fromkeys(unseen))).encode(),
         )
@@ -178,6 +166,8 @@ class Planner:
             decision = await self._judge(self._root, parent, call)
             if decision.reason:
                 self._run[call.old.name, decision.reason, await self._override(parent, call, decision)] += 1
+                if call.origin.cache_status in (CacheStatus.HIT, CacheStatus.POPULATED) and decision.overridable:
+                    self._cached[call.old.name] = None
                 await self._will_run(parent, call)
             else:
                 await self._will_reuse(parent, call, decision)
@@ -207,58 +197,55 @@ class Planner:
         if (access := await self._recovery.staleness.access(task, parent.spec)) and access.own.write:
             self._outside_warnings.append(
                 f"`{task.name}` uses `{access.own.write}`, and its code or inputs changed. If a reused task "
-                f"({_quoted(parent.reused)}) reads what it writes, add {_rerun_option(parent.reused)}"
+                f"({quoted(parent.reused)}) reads what it writes, add {rerun_option(parent.reused)}"
             )
 
-    async def _changed_in_place(self, kept: list[_OutsideUse], old_root: ActionRecord, spec: bytes) -> list[str]:
+    async def _changed_in_place(self, kept: list[OutsideUse], old_root: ActionRecord, spec: bytes) -> list[str]:
         """The warning that a call which runs may not find outside data as a reused call had left it."""
-        if not (writers := [each for each in kept if each.writes]):
+        if not (writers := [each for each in kept if each.writes or each.returns_name]):
             return []
         creators: dict[str, None] = {}
         changers = []
         for name, (parent, call, runs) in self._later.items():
             use = await self._outside_use(parent, call, with_calls=not runs)
-            earlier = (each for each in writers if end_of(each.call.origin) <= time_of(call.origin))
-            before = [each.call.old.name for each in earlier if use.may_overwrite(each)]
+            earlier = (each for each in writers if end_of(each.call) <= time_of(call.origin))
+            before = [each.call.name for each in earlier if use.may_overwrite(each)]
             if name in before and parent.reruns.before(call) in ("", name):  # A loop only continues.
                 before.remove(name)
             if before:
                 creators.update(dict.fromkeys(before))
                 changers.append(f"a later `{name}`" if name in before else f"`{name}`")
         if access := await self._recovery.staleness.access(old_root, spec):
-            use = _OutsideUse(_Call([old_root], old_root), bool(access.own.write), access.own.locations)
-            if before := [each.call.old.name for each in writers if use.may_overwrite(each)]:
+            use = OutsideUse(old_root, bool(access.own.write), access.own.locations)
+            if before := [each.call.name for each in writers if use.may_overwrite(each)]:
                 creators.update(dict.fromkeys(before))
                 changers.append(f"`{old_root.name}`")
         if not changers:
             return []
         return [
-            f"{_listed(changers)} may have changed or deleted outside data from {_quoted(creators)}, which a recovery "
-            f"does not restore. If so, add {_rerun_option(creators)}"
+            f"{listed(changers)} may have changed or deleted outside data from {quoted(creators)}, which a recovery "
+            f"does not restore. If so, add {rerun_option(creators)}"
         ]
 
-    async def _outside_use(self, parent: _Parent, call: _Call, *, with_calls: bool) -> _OutsideUse:
+    async def _outside_use(self, parent: _Parent, call: _Call, *, with_calls: bool) -> OutsideUse:
         old, staleness = call.origin, self._recovery.staleness
         if old.action_type == ActionType.CONDITION:
-            return _OutsideUse(call, writes=False)
+            return OutsideUse(old, writes=False)
         _, interface = outputs_of(old, await self._specs.of(old))
-        returns_nothing = not interface.outputs.variables
         if old.action_type == ActionType.TRACE:
             of_task = await staleness.access(parent.call.origin, parent.spec)
         else:
             of_task = await staleness.access(old, await staleness.next_spec(call.old, parent.spec))
         if of_task is None:
-            return _OutsideUse(call, writes=returns_nothing)
+            return OutsideUse(old, writes=not interface.outputs.variables)
         if old.action_type == ActionType.TRACE:
             access = of_task.traces.get(old.name, Access())
         else:
             access = of_task.with_calls if with_calls else of_task.own
-        locations = {*access.locations, *await staleness.locations_in_inputs(old)}
-        writes = bool(access.write or (returns_nothing and set(access.locations) - {CLOCK, RUN_NAME}))
-        returns_data = may_name_data(interface)
-        if writes and old.phase in wire.SUCCESS_PHASES:
-            returns_data = await self._recovery.reruns.returns_data(old)
-        return _OutsideUse(call, writes, locations, returns_data)
+        use = OutsideUse.of(old, access, interface, await staleness.locations_in_inputs(old))
+        if use.writes and old.phase in wire.SUCCESS_PHASES:
+            use.returns_data = await self._recovery.reruns.returns_data(old)
+        return use
 
     async def _will_run(self, parent: _Parent, call: _Call) -> None:
         old, recovery, writer = call.old, self._recovery, ""
@@ -400,7 +387,7 @@ class Planner:
         if not edited:
             return []
         return [
-            f"{_listed(sorted(edited))} changed since run {run.id.run}, outside the code bundle. Tasks that use such a "
+            f"{listed(sorted(edited))} changed since run {run.id.run}, outside the code bundle. Tasks that use such a "
             "file are reused unless you name them with --rerun"
         ]
 
@@ -417,7 +404,7 @@ class Planner:
         if not packages:
             return []
         return [
-            f"the server's Python has new packages since run {self._oldest.id.run}: {_listed(sorted(packages))}. Tasks "
+            f"the server's Python has new packages since run {self._oldest.id.run}: {listed(sorted(packages))}. Tasks "
             "that used another version are reused unless you name them with --rerun"
         ]
 
@@ -427,45 +414,14 @@ class Planner:
             notes.append(
                 f"the inputs differ from those of run {old.id.run}, so each call that gets new inputs will run"
             )
+        if self._cached and not plan_of(self._root.run_spec).overwrites_cache:
+            notes.append(
+                f"{quoted(self._cached)} may get a cache hit instead; to prevent that, add {rerun_option(self._cached)}"
+            )
         before, after = code_of(await self._specs.of(old)), code_of(spec)
         for name, image in after.images.items():
             added = await staleness.images.additions(old.id.project, str(before.images.get(name)), str(image))
             if added is not None and added.packages:
-                note = f"the image of environment {name!r} only adds {_listed(list(added.packages))}"
+                note = f"the image of environment {name!r} only adds {listed(list(added.packages))}"
                 notes.append(note if added.modules is None else f"{note}, which affects only tasks that mention them")
         return notes
-
-
-def _named_after_run(kept: list[_OutsideUse]) -> list[str]:
-    """The warning about reused calls that read the identity of their run, if there are any."""
-    if not (names := [each.call.old.name for each in kept if RUN_NAME in each.locations]):
-        return []
-    return [
-        f"{_quoted(names)} used the name, version or start time of the earlier run. For the new ones, add "
-        f"{_rerun_option(names)}"
-    ]
-
-
-def _unchecked_data(kept: list[_OutsideUse]) -> list[str]:
-    """The note on reused calls whose sources nobody compares, if there are any."""
-    names = [each.call.old.name for each in kept if set(each.locations) - {VARIABLES, RUN_NAME}]
-    if not names:
-        return []
-    locations = sorted({location for each in kept for location in each.locations} - {VARIABLES, RUN_NAME})
-    return [
-        f"{_quoted(names)} may use outside data, through {_listed(locations)}. If that has changed, add "
-        f"{_rerun_option(names)}"
-    ]
-
-
-def _rerun_option(names: Collection[str]) -> str:
-    return " ".join(f"--rerun {shlex.quote(name)}" for name in names) if len(names) <= _ADVISED else "--rerun TASK"
-
-
-def _quoted(names: Collection[str]) -> str:
-    return _listed([f"`{name}`" for name in names])
-
-
-def _listed(names: list[str]) -> str:
-    more = f" and {len(names) - _LISTED:,} more" if len(names) > _LISTED else ""
-    return ", ".join(names[:_LISTED]) + more

@@ -27,8 +27,8 @@ _SCALARS = (types.NoneType, bool, int, float, str, bytes)
 _ARRAYS = ("numpy", "pandas")
 _DATA = (*_ARRAYS, "array", "collections", "datetime", "decimal", "fractions", "pathlib", "types", "uuid")
 """The packages whose objects are compared by their content even in a variable."""
-_OUTPUTS = ("_io", "logging", "rich", "tqdm", "wingbeat")
-"""The packages whose objects change when a task prints or logs."""
+_OUTPUTS = ("_io", "logging", "rich", "tqdm", "urllib3", "wingbeat")
+"""The packages whose objects change when a task prints, logs or connects."""
 _ASSIGNMENTS = {dis.opmap["STORE_ATTR"], dis.opmap["STORE_SUBSCR"]}
 _MUTATING = frozenset(
     {"add", "append", "appendleft", "clear", "discard", "extend", "insert", "pop", "popleft", "remove", "setdefault"}
@@ -57,7 +57,6 @@ _STATES: dict[str, Callable[[Any], Any]] = {
     "_io.StringIO": lambda value: value.tell(),
     "asyncio.queues.Queue": lambda value: value.qsize(),
     "builtins.generator": lambda value: value.gi_frame and (value.gi_frame.f_lasti, dict(value.gi_frame.f_locals)),
-    "configparser.ConfigParser": lambda value: (value._sections, value._defaults),
     "itertools.count": repr,
     "random.Random": lambda value: value.getstate(),
     "torch.Tensor": lambda value: value.is_inference() or value._version,
@@ -298,11 +297,21 @@ class _Pickler(pickle.Pickler):
 
 
 def _public_state(value: Any, package: str) -> list[Any]:
-    """Of a library's object. The private attributes of clients and locks change with every use."""
+    """Of a library's object. The private attributes of clients and locks change with every use, so they count only
+    behind a property that can be set, or as the items of a collection."""
     if package in _OUTPUTS:
         return []
     kind, attributes = type(value), getattr(value, "__dict__", {})
-    state = [item for item in attributes.items() if item[0][0] != "_" and not hasattr(kind, item[0])]
+    is_collection = hasattr(kind, "__len__")
+    state: list[Any] = []
+    for name, each in attributes.items():
+        if not name.startswith("_"):
+            if not hasattr(kind, name):
+                state.append((name, each))
+        elif isinstance(getattr(kind, name[1:], None), property) and getattr(kind, name[1:]).fset:
+            state.append((name, each, type(each) in _SCALARS or id(each)))
+        elif is_collection and isinstance(each, _CONTAINERS):
+            state.append((name, each))
     if package == "torch":
         state += [attributes.get(name) for name in ("_parameters", "_buffers", "_modules")]
     if issubclass(kind, dict):
