@@ -9,6 +9,7 @@ import unicodedata
 from pathlib import Path
 
 from wingbeat.sdk.terminal_text import TERMINAL_CODES as TERMINAL_CODES
+from wingbeat.sdk.terminal_text import as_displayed as as_displayed
 from wingbeat.sdk.terminal_text import safe as safe
 
 INVISIBLE = "\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff"
@@ -44,9 +45,3 @@ def encodable(text: str, backslash: str = "\\") -> str:
         return backslash + (f"x{code - 0xDC00:02x}" if 0xDC80 <= code <= 0xDCFF else f"u{code:04x}")
 
     return re.sub("[\ud800-\udfff]", escape, text)
-
-
-def as_displayed(line: str) -> str:
-    """One line of output as a terminal would leave it: no codes, and of progress bars only the last state."""
-    line = TERMINAL_CODES.sub("", line.rstrip("\r\n"))
-    return next((part for part in reversed(line.split("\r")) if part), "") if "\r" in line else line

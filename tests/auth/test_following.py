@@ -38,7 +38,9 @@ def test_a_user_runs_and_follows_in_their_project_and_a_viewer_only_watches(team
     assert (result["project"], result["outputs"]) == ("other", {"o0": "open"})
     assert 'o0 = "open"' in wingbeat("onlooker", "watch", result["run"]).out
     refused = wingbeat("onlooker", "run", "gate.py", "main", "--path", tmp_path)
-    assert refused.code == 1 and "runner role" in refused.flat, refused.text
+    assert refused.code == 1 and "runner role" in refused.flat and "Upload" not in refused.text, refused.text
+    hidden = wingbeat("onlooker", "runs", "--project", "default")
+    assert hidden.code == 1 and "viewer role in project 'default'" in hidden.flat, hidden.text
     assert not list(team.home.rglob("server.json"))
 
 

@@ -64,7 +64,7 @@ def dev(arguments: tuple[str, ...], manual: bool, **values: Any) -> None:
     try:
         if problem := internals.problem("wingbeat dev"):
             raise forking.Unforkable(problem)
-        sdk = forking.Preloaded([*resident.LATE_IMPORTS, "wingbeat.cli.following.live"])
+        sdk = forking.Preloaded([*resident.LATE_IMPORTS, "wingbeat.sdk.following.live"])
     except forking.Unforkable as error:
         message = f"the installed SDK does not fit `wingbeat dev`: {error}. Use `wingbeat run --recover`"
         raise CliError(message, "wingbeat doctor") from None

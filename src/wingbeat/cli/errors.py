@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from wingbeat.cli.terminal import echo, style
-from wingbeat.server.local.programs import program
+from wingbeat.sdk.following.source import RequestError
+from wingbeat.sdk.programs import program
 
 if TYPE_CHECKING:
     from wingbeat.server.ownership.record import Owner
@@ -26,19 +27,22 @@ EXIT_NOT_OWNER = 4
 """Another installation owns the database or the storage."""
 
 
-class CliError(Exception):
+class CliError(RequestError):
     """A failure, with the command to run next. Neither is wrapped, so that they can be copied and searched for."""
 
     def __init__(self, message: str, next_command: str, exit_code: int = EXIT_FAILED) -> None:
         super().__init__(message)
-        self.message = message
         self.next_command = next_command
         self.exit_code = exit_code
+
+    @property
+    def advice(self) -> str:
+        return pasted(self.next_command) if self.next_command else ""
 
     def show(self) -> None:
         echo(f"{style('Error:', fg='red', bold=True)} {self.message}", err=True)
         if self.next_command:
-            echo(f"{style('Next: ', bold=True)} {pasted(self.next_command)}", err=True)
+            echo(f"{style('Next: ', bold=True)} {self.advice}", err=True)
 
 
 def command(*words: str | Path) -> str:

@@ -12,10 +12,10 @@ from urllib.parse import urlencode
 import click
 
 from wingbeat.cli.following.connection import Connection, run_options
-from wingbeat.cli.following.tree import words_for
 from wingbeat.cli.options import output_option
 from wingbeat.cli.tables import table, zoned_time
 from wingbeat.cli.terminal import echo, unstyled
+from wingbeat.sdk.following.tree import words_for
 from wingbeat.server.console.words import PHASE_BY_WORD, short, span_words
 
 MIN_NOTE, MAX_NOTE = 8, 60

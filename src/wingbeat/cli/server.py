@@ -25,6 +25,7 @@ from wingbeat.cli.options import setting_options
 from wingbeat.cli.running import data_dir_option
 from wingbeat.cli.target import Target, find_target, is_local, serves
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.following import source
 from wingbeat.text import safe
 
 TIMEOUT_SECONDS = 60.0
@@ -34,11 +35,11 @@ Json = Any
 Decorator = Callable[[Callable[..., None]], Callable[..., None]]
 
 
-class Unreachable(CliError):
+class Unreachable(CliError, source.Unreachable):
     """The server did not respond, or cannot serve the request now."""
 
 
-class NotFound(CliError):
+class NotFound(CliError, source.NotFound):
     """The server has no such route, or no such object."""
 
 

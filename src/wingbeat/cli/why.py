@@ -17,11 +17,12 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.cli.errors import CliError, pasted
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Connection, Run, given, run_options
-from wingbeat.cli.following.tree import ROOT
 from wingbeat.cli.options import output_option
 from wingbeat.cli.server import NotFound, Server, Unreachable
 from wingbeat.cli.terminal import echo, style
 from wingbeat.resources import ActionPhase
+from wingbeat.sdk.following.reuse import reuse_lines
+from wingbeat.sdk.following.tree import ROOT
 from wingbeat.server.console.story import Story
 from wingbeat.text import safe
 
@@ -51,7 +52,7 @@ def why(action: str, output: str, **values: Any) -> None:
         result = ending.as_json(run, outcome) if outcome else None
         echo(json.dumps({**msgspec.to_builtins(story), "result": result}, indent=2))
     else:
-        echo(_text(story, [ending.reuse(run, below), *(ending.details(run, outcome) if outcome else ())]))
+        echo(_text(story, [reuse_lines(run, below), *(ending.details(run, outcome) if outcome else ())]))
 
 
 def _outcome(run: Run, action: str) -> Any:

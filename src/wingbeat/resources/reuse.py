@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-LABEL_RECOVER_FROM = "wingbeat.dev/recover-from"
-LABEL_REUSE = "wingbeat.dev/reuse"
-"""Tasks and traces, separated by commas, whose results are reused although their code has changed."""
-LABEL_RERUN = "wingbeat.dev/rerun"
-"""Tasks and traces that run again although it has not."""
-LABEL_REUSE_UNCHANGED = "wingbeat.dev/reuse-unchanged"
-"""If `true`, results are reused despite changes of images, variables, secrets, pod templates and plugins' settings."""
+from wingbeat.sdk.recovery_keys import ANNOTATION_PLAN as ANNOTATION_PLAN
+from wingbeat.sdk.recovery_keys import LABEL_RECOVER_FROM as LABEL_RECOVER_FROM
+from wingbeat.sdk.recovery_keys import LABEL_RERUN as LABEL_RERUN
+from wingbeat.sdk.recovery_keys import LABEL_REUSE as LABEL_REUSE
+from wingbeat.sdk.recovery_keys import LABEL_REUSE_UNCHANGED as LABEL_REUSE_UNCHANGED
+
 REUSE_UNCHANGED = "--reuse-unchanged"
-ANNOTATION_PLAN = "wingbeat.dev/recovery-plan"
-"""The `receipt` of the plan that the user saw. The server takes it off the run."""
 
 
 class Calls(msgspec.Struct, frozen=True):

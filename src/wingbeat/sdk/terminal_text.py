@@ -20,3 +20,9 @@ def safe(text: str, *, multiline: bool = False) -> str:
     if multiline:
         return "\n".join(map(safe, text.split("\n")))
     return _CONTROLS.sub("\ufffd", _COMPLETE_CODES.sub("", text.rstrip("\r\n")))
+
+
+def as_displayed(line: str) -> str:
+    """One line of output as a terminal would leave it: no codes, and of progress bars only the last state."""
+    line = TERMINAL_CODES.sub("", line.rstrip("\r\n"))
+    return next((part for part in reversed(line.split("\r")) if part), "") if "\r" in line else line

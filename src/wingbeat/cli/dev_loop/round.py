@@ -12,23 +12,21 @@ from multiprocessing.connection import Connection as Channel
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import msgspec
-
 from wingbeat.cli.dev_loop.files import version_of
 from wingbeat.cli.dev_loop.imports import HeadStart, absolute, intercept_modules
 from wingbeat.cli.dev_loop.process import EXIT_SECONDS, Began, Bundled, Ended, Following, Loaded, Order, RoundEvent
 from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Connection, Run
-from wingbeat.cli.following.follower import Follower
 from wingbeat.cli.following.session import Session
-from wingbeat.cli.following.tree import ROOT, Tree
-from wingbeat.cli.recovery import cache_lines, fetch_recovery, recovery_labels, recovery_lines
+from wingbeat.cli.recovery import recovery_labels
 from wingbeat.cli.run import connect, launch, not_started, own_arguments, plan_printer, started_run
 from wingbeat.cli.server import NotFound
 from wingbeat.cli.terminal import echo
-from wingbeat.resources.reuse import RecoveryPlan
 from wingbeat.sdk import launcher, resident
+from wingbeat.sdk.following.follower import Follower
+from wingbeat.sdk.following.reuse import Plan, reuse_lines
+from wingbeat.sdk.following.tree import ROOT, Tree
 from wingbeat.sdk.forking import Preloaded
 from wingbeat.text import safe
 
@@ -204,16 +202,9 @@ class RoundSession(Session):
                 self._say(f"The run was not aborted: {error.message}")
 
 
-def _show_ending(run: Run, outcome: Outcome, plan: RecoveryPlan | None) -> None:
+def _show_ending(run: Run, outcome: Outcome, plan: Plan | None) -> None:
     """As `wingbeat run` does, but without what the plan has said, and without a command to continue."""
-    get, scope = run.connection.server.get, (run.project, run.domain, run.name)
-    report = fetch_recovery(get, *scope)
-    if plan:
-        planned = {calls.name for calls in plan.run}
-        ran = [calls for calls in report.ran if calls.name not in planned]
-        warnings = [warning for warning in report.warnings if warning not in plan.warnings]
-        report = msgspec.structs.replace(report, ran=ran, warnings=warnings)
     advice = "To replace the cached outputs, press f, or start with --rerun TASK." if os.isatty(0) else ""
-    notes = [safe(line) for line in (*recovery_lines(report), *cache_lines(get, *scope, advice=advice))]
+    notes = reuse_lines(run, but=plan, cache_advice=advice)
     details = [line for paragraph in ending.details(run, {**outcome, "arguments": []}) for line in paragraph]
     echo("\n".join(["", *notes, ending.headline(run, outcome), *details]))

@@ -1,4 +1,1 @@
-"""Follows a run in the terminal, for `run`, `watch` and `why`.
-
-`follower.py` keeps `tree.py` current. `plain.py` or `live.py` shows it; `ending.py` the result.
-"""
+"""What `run`, `watch` and `why` add to `wingbeat.sdk.following`: their connection, exit code, JSON and next command."""

@@ -83,6 +83,12 @@ class Run:
         parameters = urlencode({"run": self.name, **query}, safe=":,")
         return self.connection.server.get(f"/wingbeat/v1/{self._scope}/{resource}?{parameters}")
 
+    def reconnect(self) -> None:
+        self.connection.reconnect()
+
+    def flyte(self, *words: str) -> str:
+        return self.connection.flyte(*words)
+
     def missing(self) -> CliError:
         """The reason for a response of 404."""
         try:

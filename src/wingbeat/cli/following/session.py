@@ -18,14 +18,13 @@ import click
 from wingbeat.cli.errors import EXIT_FAILED
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Run
-from wingbeat.cli.following.follower import Follower, View
 from wingbeat.cli.following.history import remember
-from wingbeat.cli.following.plain import PlainView
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.following.follower import Follower, View, make_view
+from wingbeat.sdk.following.reuse import Plan, reuse_lines
 from wingbeat.text import safe
 
 if TYPE_CHECKING:
-    from wingbeat.resources.reuse import RecoveryPlan
     from wingbeat.server.console.outcome import Outcome
 
 json_option = click.option(
@@ -84,14 +83,14 @@ class Session:
         is_build: bool = False,
         own: Sequence[str] = (),
         link: Callable[[], str | None] | None = None,
-        plan: RecoveryPlan | None = None,
+        plan: Plan | None = None,
     ) -> Outcome:
         """Shows the run until it ends. `own` are the arguments that started it. `link` waits for its debugger's URL.
         `plan` has just been printed."""
         with self._one_view:
-            self._followed, self._is_build, self._view = run, is_build, (view := _view())
+            self._followed, self._is_build, self._view = run, is_build, (view := make_view())
             follower = Follower(run, view)
-            follower.known_warnings = plan.warnings if plan else ()
+            follower.known_warnings = plan["warnings"] if plan else ()
             try:
                 self._on_follow(run, follower)
                 view.say(safe(f"{self._title} {run.name}: {run.url}"))
@@ -112,7 +111,7 @@ class Session:
         """For subclasses: called before anything of a run or image build is shown."""
 
     def end(self, run: Run, outcome: Outcome, own: Sequence[str] = (), plan: dict[str, Any] | None = None) -> NoReturn:
-        for paragraph in [ending.reuse(run), [ending.headline(run, outcome)], *ending.details(run, outcome, own)]:
+        for paragraph in [reuse_lines(run), [ending.headline(run, outcome)], *ending.details(run, outcome, own)]:
             if paragraph:
                 echo("\n".join(["", *paragraph]))
         result = {} if self._result is None else ending.as_json(run, outcome, own)
@@ -126,12 +125,3 @@ class Session:
                 stream.write(json.dumps(result, indent=2) + "\n")
         gc.freeze()  # Collecting the SDK's objects on exit would take longer than following a short run.
         sys.exit(0 if success else EXIT_FAILED)
-
-
-def _view() -> View:
-    can_redraw = sys.stdout.isatty() and os.environ.get("TERM", "dumb") not in ("dumb", "unknown")
-    if not can_redraw or not sys.stdout.encoding.lower().startswith("utf"):
-        return PlainView()
-    from wingbeat.cli.following.live import LiveView
-
-    return LiveView()

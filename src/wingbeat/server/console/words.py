@@ -9,6 +9,8 @@ import msgspec
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.resources import LOG_TAIL, ActionPhase, CacheStatus, ErrorInfo
+from wingbeat.sdk.words import plural as plural
+from wingbeat.sdk.words import span_words as span_words
 
 P = ActionPhase
 _PHASES: dict[ActionPhase, tuple[str, str, str]] = {
@@ -82,24 +84,6 @@ def error_line(error: ErrorInfo, limit: int = 240) -> tuple[str, str]:
 def error_text(error: ErrorInfo) -> str:
     """Such as `KeyError: 'Paris'`."""
     return ": ".join(filter(None, error_line(error)))
-
-
-def plural(number: int, one: str, many: str = "") -> str:
-    return f"{number:,} {one if number == 1 else many or one + 's'}"
-
-
-def span_words(seconds: float) -> str:
-    """A duration in at most two units: `250 ms`, `3.2 s`, `2 min 5 s`, `1 h 12 min`, `3 d 4 h`."""
-    seconds = max(0.0, seconds)
-    if seconds < 0.9995:
-        return f"{round(seconds * 1000)} ms"
-    if seconds < 9.95:
-        return f"{seconds:.1f} s"
-    whole = round(seconds)
-    for unit, size, part, part_size in (("d", 86400, "h", 3600), ("h", 3600, "min", 60), ("min", 60, "s", 1)):
-        if whole >= size:
-            return f"{whole // size} {unit} {whole % size // part_size} {part}"
-    return f"{whole} s"
 
 
 def size_words(number: int) -> str:

@@ -13,9 +13,9 @@ from rich.segment import Segment, Segments
 from rich.style import Style
 from rich.text import Text
 
-from wingbeat.cli.following.tree import FAILED, WAITING, Calls, Line, Node, Tree, words_for
-from wingbeat.server.console.words import span_words
-from wingbeat.text import as_displayed, safe
+from ..terminal_text import as_displayed, safe
+from ..words import span_words
+from .tree import FAILED, WAITING, Calls, Line, Node, Tree, words_for
 
 BAR = 20
 MAX_NAME = 32
@@ -44,8 +44,8 @@ Row = tuple[Text, Text]
 class LiveView:
     """The tree never has more rows than the screen, because Rich cannot redraw those that have scrolled away."""
 
-    def __init__(self, console: Console | None = None) -> None:
-        self._console = console or Console(markup=False, emoji=False, highlight=False)
+    def __init__(self, console: Console | None = None, *, err: bool = False) -> None:
+        self._console = console or Console(stderr=err, markup=False, emoji=False, highlight=False)
         self._live = Live(console=self._console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
         self._width = 0
         self._closed = False

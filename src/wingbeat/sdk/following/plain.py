@@ -7,10 +7,10 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from wingbeat.cli.following.tree import FAILED, WAITING, Calls, Line, Node, Tree, words_for
-from wingbeat.cli.terminal import echo
-from wingbeat.server.console.words import span_words
-from wingbeat.text import safe
+from ..printing import echo
+from ..terminal_text import safe
+from ..words import span_words
+from .tree import FAILED, WAITING, Calls, Line, Node, Tree, words_for
 
 PROGRESS_SECONDS = 5.0
 SHOWN_FAILURES = 5
@@ -31,13 +31,14 @@ class _Reported:
 class PlainView:
     """A task that is called once gets a line for each change. A fan-out gets its counts every few seconds."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, err: bool = False) -> None:
+        self._err = err
         self._reported: dict[Calls, _Reported] = {}
         self._states: dict[str, tuple[str, int]] = {}
         self._behind: dict[Calls, None] = {}
 
     def say(self, text: str, *, warning: bool = False) -> None:
-        echo(text)
+        echo(text, err=self._err)
 
     def close(self) -> None:
         pass
@@ -46,7 +47,7 @@ class PlainView:
         found = [*lines, *(line for node in changed for line in self._changes(node))]
         found += [line for calls in list(self._behind) for line in self._progress(calls, tree)]
         if found:
-            echo("\n".join(map(_text, sorted(found, key=lambda line: line.at))))
+            echo("\n".join(map(_text, sorted(found, key=lambda line: line.at))), err=self._err)
 
     def _changes(self, node: Node) -> Iterator[Line]:
         action, calls, label = node.action, node.calls, safe(node.label)

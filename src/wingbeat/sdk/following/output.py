@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from wingbeat.text import as_displayed, safe
+from ..terminal_text import as_displayed, safe
 
 MAX_LINE = 16_000
 MAX_MESSAGE_LINES = 200

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import re
+import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Protocol
 
-from wingbeat.cli.errors import CliError, pasted
-from wingbeat.cli.following.connection import Run
-from wingbeat.cli.following.output import LogReader
-from wingbeat.cli.following.tree import ROOT, WAITING, Calls, Line, Node, Tree
-from wingbeat.cli.server import NotFound, Unreachable
-from wingbeat.text import safe
+from ..terminal_text import safe
+from .output import LogReader
+from .plain import PlainView
+from .source import NotFound, RequestError, RunSource, Unreachable
+from .tree import ROOT, WAITING, Calls, Line, Node, Tree
 
 if TYPE_CHECKING:
     from wingbeat.server.console.progress import Output, Progress
@@ -53,10 +54,21 @@ class View(Protocol):
     def close(self) -> None: ...
 
 
+def make_view(*, err: bool = False) -> View:
+    """The view that fits standard output, or with `err` standard error."""
+    stream = sys.stderr if err else sys.stdout
+    can_redraw = stream.isatty() and os.environ.get("TERM", "dumb") not in ("dumb", "unknown")
+    if not can_redraw or not stream.encoding.lower().startswith("utf"):
+        return PlainView(err=err)
+    from .live import LiveView
+
+    return LiveView(err=err)
+
+
 class Follower:
     """Each line of each attempt reaches the view once: a position advances only with a response that is shown."""
 
-    def __init__(self, run: Run, view: View) -> None:
+    def __init__(self, run: RunSource, view: View) -> None:
         self._run, self._view = run, view
         self.tree = Tree()
         self.known_warnings: Sequence[str] = ()
@@ -76,7 +88,7 @@ class Follower:
         return ROOT in self.tree.nodes and self.tree.root.ended and not self._more and not self._ending
 
     def step(self) -> None:
-        """One round. Raises CliError if the run has been deleted, or the server keeps refusing."""
+        """One round. Raises RequestError if the run has been deleted, or the server keeps refusing."""
         progress: Progress = self.get("progress", cursor=self._cursor, limit=PAGE, wait=round(self._wait, 2))
         self._cursor, self._more = progress["cursor"], progress["more"]
         changed = self.tree.update(progress["actions"])
@@ -101,12 +113,12 @@ class Follower:
         while True:
             try:
                 if waiting:
-                    self._run.connection.reconnect()
+                    self._run.reconnect()
                 refusals += 1
                 response = self._run.get(resource, **query)
             except NotFound:
                 raise self._run.missing() from None
-            except CliError as error:
+            except RequestError as error:
                 refusals = 0 if isinstance(error, Unreachable) else refusals
                 if refusals > MAX_REFUSALS:
                     raise
@@ -119,9 +131,9 @@ class Follower:
                     self._view.say("The server is back.")
                 return response
 
-    def _outage(self, error: CliError) -> str:
+    def _outage(self, error: RequestError) -> str:
         reason = "" if isinstance(error, Unreachable) else f" ({error.message})"
-        check = f" Check it with: {pasted(error.next_command)}" if error.next_command else ""
+        check = f" Check it with: {error.advice}" if error.advice else ""
         return safe(f"The server is unavailable{reason}. Waiting for it; the run is not lost.{check}")
 
     def _track(self, node: Node) -> None:
@@ -137,7 +149,7 @@ class Follower:
     def _new_warnings(self, node: Node) -> Iterator[Line]:
         warnings = list(node.action["warnings"])
         if node.action["phase"] == "paused":
-            answer = self._run.connection.flyte("signal", "condition", self._run.name, node.id)
+            answer = self._run.flyte("signal", "condition", self._run.name, node.id)
             warnings.append((node.action["created"], f"waiting for a signal; answer with: {answer}"))
         for at, text in warnings:
             if (node.id, at, text) not in self._warned and text not in self.known_warnings:
@@ -181,7 +193,7 @@ class Follower:
         """A record says most of why its action waits. A pause, a backoff or a stuck pod is known only to `why`."""
         self._explained_at, changed = time.monotonic(), []
         for node in list(islice(self._suspects([self.tree.root.calls]), EXPLAINED)):
-            with contextlib.suppress(CliError):
+            with contextlib.suppress(RequestError):
                 response = self._run.get("why", action=node.id)
                 why = "" if response["ended"] else _OWN_CHILDREN.sub("", response["why"])
                 if why != node.why and node.action["phase"] != "paused":

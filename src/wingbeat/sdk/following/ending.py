@@ -1,0 +1,54 @@
+"""The result of a run or action as text."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from ..printing import style
+from ..terminal_text import safe
+from ..words import plural, span_words
+from .source import RunSource
+from .tree import words_for
+
+if TYPE_CHECKING:
+    from wingbeat.server.console.outcome import Data, FailedTask, Outcome
+
+MAX_VALUE = 2000
+"""Characters shown of one value."""
+
+
+def succeeded(outcome: Outcome) -> bool:
+    return outcome["phase"] in ("succeeded", "recovered")
+
+
+def headline(run: RunSource, outcome: Outcome) -> str:
+    text = f"Run {run.name} {words_for(outcome['phase'])} after {span_words(outcome['seconds'])}"
+    text += f": {outcome['reason']}" if outcome["reason"] else "."
+    return style(safe(text), fg="green" if succeeded(outcome) else "red", bold=True)
+
+
+def failures(run: RunSource, outcome: Outcome) -> list[list[str]]:
+    titles = ("Failed first:", "Failed after that, with an error of its own:")
+    paragraphs = [list(_failure(run, title, each)) for title, each in zip(titles, outcome["failures"], strict=False)]
+    if outcome["failed"] > len(paragraphs) + 1:
+        paragraphs.append([f"{plural(outcome['failed'], 'action')} failed in all; see {run.url}"])
+    return paragraphs
+
+
+def _failure(run: RunSource, title: str, failure: FailedTask) -> Iterator[str]:
+    attempts = f", after {failure['attempts']} attempts" if failure["attempts"] > 1 else ""
+    yield style(title, bold=True) + safe(f" {failure['task']} ({run.name}/{failure['action']}){attempts}")
+    yield from data_lines("Inputs", failure["inputs"])
+    yield failure["traceback"]
+
+
+def data_lines(title: str, data: Data) -> Iterator[str]:
+    if data["problem"] or data["values"]:
+        yield f"{style(title + ':', bold=True)} {safe(data['problem'])}".rstrip()
+    for name, value in data["values"].items():
+        text = json.dumps(value, ensure_ascii=False)
+        if len(text) > MAX_VALUE:
+            text = f"{text[:MAX_VALUE]}… ({len(text) - MAX_VALUE:,} more characters)"
+        yield safe(f"  {name} = {text}")

@@ -1,0 +1,11 @@
+"""The labels and the annotation of a recovery, on which the server, its commands and the client plugin agree."""
+
+LABEL_RECOVER_FROM = "wingbeat.dev/recover-from"
+LABEL_REUSE = "wingbeat.dev/reuse"
+"""Tasks and traces, separated by commas, whose results are reused although their code has changed."""
+LABEL_RERUN = "wingbeat.dev/rerun"
+"""Tasks and traces that run again although it has not."""
+LABEL_REUSE_UNCHANGED = "wingbeat.dev/reuse-unchanged"
+"""If `true`, results are reused despite changes of images, variables, secrets, pod templates and plugins' settings."""
+ANNOTATION_PLAN = "wingbeat.dev/recovery-plan"
+"""The `receipt` of the plan that the user saw. The server takes it off the run."""
