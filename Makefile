@@ -64,7 +64,7 @@ site-serve: $(STAMP)
 	@$(BIN)/mkdocs serve
 
 pictures: setup
-	@TUTORIAL_PICTURES=docs/images $(BIN)/pytest tests/docs/test_walkthroughs.py -m browser
+	@TUTORIAL_PICTURES=docs/images $(BIN)/pytest tests/docs/test_walkthroughs.py tests/docs/test_notebook.py -m browser
 	@$(BIN)/python -m tests.console.pictures
 
 bench: setup

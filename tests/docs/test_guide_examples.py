@@ -28,6 +28,7 @@ GUIDES = {
     "tasks/reusable.md": "## Size the pool",
     "tasks/running.md": "## What you see",
     "tasks/runtime.md": "## Pass the server's",
+    "tasks/scripts.md": "## A notebook",
     "tasks/secrets.md": "## Files",
     "tasks/timeouts.md": "## Choose a timeout",
     "tasks/triggers.md": "## Pause a trigger",

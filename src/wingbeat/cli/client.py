@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import html
 import http.client
-import json
 import re
 import ssl
 from collections.abc import Mapping
 from urllib.parse import urlsplit
+
+from wingbeat.sdk.following.source import server_message as server_message
 
 FAILURES = (OSError, http.client.HTTPException)
 _JSON = {"content-type": "application/json"}
@@ -39,15 +39,6 @@ def request(
         return response.status, response.read(limit)
     finally:
         connection.close()
-
-
-def server_message(body: bytes) -> str:
-    """The message of an error in one of Wingbeat's JSON formats; empty for any other body."""
-    with contextlib.suppress(ValueError, RecursionError):
-        match json.loads(body):
-            case {"error": str(message)} | {"message": str(message)}:
-                return message
-    return ""
 
 
 def describe(status: int, body: bytes) -> str:

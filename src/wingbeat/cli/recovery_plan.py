@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING, Any
 from wingbeat.cli.errors import CliError
 from wingbeat.cli.following.connection import Connection
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.client.starts import OWN_PLAN
 from wingbeat.sdk.following.reuse import Plan, fetch_plan, plan_lines
+from wingbeat.sdk.needs import installed
 
 if TYPE_CHECKING:
     from wingbeat.sdk.launcher import Draft
@@ -21,6 +23,7 @@ class PlanPrinter:
     def __init__(self, connection: Connection, *, dry_run: bool) -> None:
         self._connection = connection
         self._dry_run = dry_run
+        installed().add(OWN_PLAN)
         self.plan: Plan | None = None
         self.problem = ""
         """Why there is no plan."""

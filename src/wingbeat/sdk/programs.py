@@ -1,7 +1,8 @@
-"""The commands of this installation, as they are typed in the shell that reads what is printed."""
+"""Where this installation's commands and default data folder are. The client plugin names them too."""
 
 from __future__ import annotations
 
+import os
 import shutil
 import sys
 from pathlib import Path
@@ -16,3 +17,9 @@ def program(name: str) -> str:
         return name
     beside = Path(sys.executable).with_name(name)
     return str(beside) if shutil.which(beside) else name
+
+
+def default_data_dir() -> Path:
+    base = os.environ.get("XDG_DATA_HOME", "")
+    # The specification of these folders says to ignore relative paths.
+    return (Path(base) if base.startswith("/") else Path.home() / ".local" / "share") / "wingbeat"

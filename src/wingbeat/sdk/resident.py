@@ -9,10 +9,10 @@ from typing import Any
 
 from .needs import replace
 
-_LIST = "def flyte._code_bundle.bundle:list_files_to_bundle"
+BUNDLE_LIST = "def flyte._code_bundle.bundle:list_files_to_bundle"
 _CACHE = ("def flyte._code_bundle.bundle:_read_bundle_cache", "def flyte._code_bundle.bundle:_write_bundle_cache")
 _START = "async flyte._run:_Runner._run_remote"
-NEEDS = (_LIST, *_CACHE, _START, "attribute flyte._run:_Runner._overwrite_cache")
+NEEDS = (BUNDLE_LIST, *_CACHE, _START, "attribute flyte._run:_Runner._overwrite_cache")
 LATE_IMPORTS = (
     "flyte.cli._run",
     "flyte._code_bundle",
@@ -40,7 +40,7 @@ def observe_bundles(report: Callable[[list[Path]], None]) -> None:
 
         return list_files_to_bundle
 
-    replace(_LIST, wrap)
+    replace(BUNDLE_LIST, wrap)
 
 
 def bypass_bundle_cache() -> None:

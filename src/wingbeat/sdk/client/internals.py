@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ..needs import PLAIN_HTTP
+from . import starts
 
 _SESSION = "flyte.remote._client.auth._session:SessionConfig"
 
@@ -20,6 +21,13 @@ LOGIN = (
     "def flyte.remote._client.auth._authenticators.factory:get_async_authenticator(insecure_skip_verify,auth_type)",
     "def flyte.remote._client.auth._client_config:RemoteClientConfigStore(http_client)",
     *_session("endpoint", "insecure", "insecure_skip_verify", "http_client", "auth_kwargs"),
+)
+
+_ROUTES = (
+    *_session("endpoint", "http_client"),
+    f"def {_SESSION}.connect_kwargs",
+    "def,attribute connectrpc.client:ResponseMetadata.headers",
+    "def,attribute connectrpc.request:RequestContext.request_headers",
 )
 
 FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
@@ -89,14 +97,19 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
             *(f"async flyte.remote._action:ActionDetails.{name}(self)!" for name in ("outputs", "output_literals")),
             *(f"attribute flyte.remote._action:ActionDetails.{name}" for name in ("pb2", "_outputs", "_action_data")),
             "def flyte.remote._action:Action.watch(self,cache_data_on_done,wait_for)!",
-            *_session("endpoint", "http_client"),
-            f"def {_SESSION}.connect_kwargs",
-            "def,attribute connectrpc.client:ResponseMetadata.headers",
-            "def,attribute connectrpc.request:RequestContext.request_headers",
+            *_ROUTES,
             "def flyte._internal.runtime.convert:convert_error_to_native(err)",
             *(f"def flyte.errors:{name}(message)" for name in ("ActionAbortedError", "TaskTimeoutError")),
         ),
         "`outputs()` of a run that has not succeeded may return None instead of raising",
+    ),
+    "client progress of runs": (
+        ("syncify flyte.remote._run:Run.wait(self,quiet,wait_for)!", "def flyte.syncify:syncify", *_ROUTES),
+        "`run.wait()` shows neither the tasks' output nor the task that failed first",
+    ),
+    "client notes on new runs": (
+        starts.NEEDS,
+        "a script gets no plan of a recovery, and no warning of an ignored argument or an unused server",
     ),
     "client uploads in blocks": (
         (

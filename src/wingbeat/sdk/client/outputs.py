@@ -7,71 +7,36 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from importlib import import_module
 from typing import Any
-from urllib.parse import quote, urlencode
 
-from connectrpc.client import ResponseMetadata
 from flyte import errors
-from flyte._initialize import get_client
 from flyteidl2.common import phase_pb2
 from flyteidl2.core.execution_pb2 import ExecutionError
 from flyteidl2.workflow.run_definition_pb2 import ActionDetails, ErrorInfo
-from flyteidl2.workflow.run_service_connect import RunServiceClient
-from flyteidl2.workflow.run_service_pb2 import GetActionDetailsRequest
 
-from .protocol import SERVER_HEADER
-from .session import accessed
+from .routes import ActionRoutes
 
 _RECOVERED = 10
 """Older versions of flyteidl2 have no name for this phase."""
 _SUCCEEDED = (phase_pb2.ACTION_PHASE_SUCCEEDED, _RECOVERED)
 _KINDS = {ErrorInfo.KIND_USER: ExecutionError.USER, ErrorInfo.KIND_SYSTEM: ExecutionError.SYSTEM}
-_RPC_HEADERS = ("content-", "connect-", "accept-encoding")
 
 
-class _Server:
-    """The requests about one action. `details` must come first: as the innermost interceptor of that call, this object
-    learns whether the server is Wingbeat, and the credentials that the SDK has sent. It can add them only to RPCs."""
-
-    def __init__(self, action_id: Any) -> None:
-        self._id, self._session = action_id, get_client().session_config
-        self._credentials: dict[str, str] = {}
-        self.is_wingbeat = False
-
-    async def details(self) -> ActionDetails:
-        options = self._session.connect_kwargs()
-        client = RunServiceClient(**{**options, "interceptors": (*options["interceptors"], self)})
-        return (await client.get_action_details(GetActionDetailsRequest(action_id=self._id))).details
-
-    async def intercept_unary(self, call_next: Callable[[Any, Any], Awaitable[Any]], request: Any, ctx: Any) -> Any:
-        sent = accessed(ctx.request_headers).items()
-        self._credentials = {name: value for name, value in sent if not name.startswith(_RPC_HEADERS)}
-        with ResponseMetadata() as metadata:
-            response = await call_next(request, ctx)
-        self.is_wingbeat = SERVER_HEADER in accessed(metadata.headers)
-        return response
-
-    async def first_failure(self) -> str:
-        """The task that failed first, and a parent that raised another error, with their tracebacks.
-        Empty if the server does not say."""
-        run = self._id.run
-        scope = f"{quote(run.project, safe='')}/{quote(run.domain, safe='')}"
-        query = urlencode({"run": run.name, "action": self._id.name})
-        url = f"{self._session.endpoint.rstrip('/')}/wingbeat/v1/{scope}/outcome?{query}"
-        try:
-            response = await self._session.http_client.get(url, headers=self._credentials)
-            first, *later = json.loads(response.content)["failures"]
-            parts = [f"Task {first['task']} (action {first['action']}) failed first:\n{first['traceback']}"]
-            parts += [f"Then task {each['task']} failed:\n{each['traceback']}" for each in later]
-            return "\n".join(parts)
-        except Exception:  # This must not hide the action's own error.
-            return ""
+async def _first_failure(server: ActionRoutes, action: str) -> str:
+    """The task that failed first, and a parent that raised another error, with their tracebacks.
+    Empty if the server does not say."""
+    try:
+        first, *later = (await server.get("outcome", action=action))["failures"]
+        parts = [f"Task {first['task']} (action {first['action']}) failed first:\n{first['traceback']}"]
+        parts += [f"Then task {each['task']} failed:\n{each['traceback']}" for each in later]
+        return "\n".join(parts)
+    except Exception:  # This must not hide the action's own error.
+        return ""
 
 
-async def _error(server: _Server, details: ActionDetails) -> Exception:
+async def _error(server: ActionRoutes, details: ActionDetails) -> Exception:
     """Of the type that a parent task gets for the same ending."""
     run, phase, info = details.id.run.name, details.status.phase, details.error_info
     subject = f"Action {details.id.name} of run {run}" if details.metadata.parent else f"Run {run}"
@@ -81,7 +46,7 @@ async def _error(server: _Server, details: ActionDetails) -> Exception:
     if phase not in (phase_pb2.ACTION_PHASE_FAILED, phase_pb2.ACTION_PHASE_TIMED_OUT):
         return errors.RuntimeUserError("RunNotDoneError", f"{subject} has not finished; call wait() before outputs()")
     timed_out = phase == phase_pb2.ACTION_PHASE_TIMED_OUT
-    cause = await server.first_failure() or info.message
+    cause = await _first_failure(server, details.id.name) or info.message
     message = f"{subject} has no outputs, because it {'timed out' if timed_out else 'failed'}. {cause}"
     code = getattr(info, "code", "") or "ActionFailed"  # Older versions of flyteidl2 do not have the field.
     error: Exception = import_module("flyte._internal.runtime.convert").convert_error_to_native(
@@ -101,7 +66,7 @@ async def _require_success(action: Any) -> None:
     """The SDK's object is a snapshot, so only the server knows that the action has not succeeded."""
     if _has_outputs(action):
         return
-    server = _Server(action.pb2.id)
+    server = ActionRoutes(action.pb2.id)
     details = await server.details()
     if not server.is_wingbeat:
         return

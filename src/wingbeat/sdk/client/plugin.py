@@ -26,6 +26,8 @@ def register() -> None:
         _apply("client storage folder", "downloads from the storage folder may be read-only", _installer("..storage"))
     _patch("client data frame reading", _installer(".frames"))
     _patch(queues.FEATURE, queues.install)
+    _patch("client notes on new runs", _installer(".starts"))
+    _patch_after_import("flyte.remote._run", "client progress of runs", _installer(".waiting"))
     _patch("client storage detection", _installer(".session"))
     _patch("client directory uploads", _installer(".uploads"))
     _patch("client debugger link", _installer(".debug_link"))

@@ -11,9 +11,11 @@ import socket
 import sys
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 import yaml  # type: ignore[import-untyped]
+
+from ..programs import default_data_dir, program
 
 DATA_DIR_KEY = "wingbeatDataDir"
 """Written by `wingbeat init` for a data folder other than the default. It only improves suggested commands."""
@@ -50,7 +52,7 @@ def _hint(options: Any) -> str:
         return ""
     if not endpoint:
         return "No server is configured in this folder. For Wingbeat, run: wingbeat up --detach && wingbeat init"
-    address = urlsplit("//" + endpoint.rpartition("://")[2].lstrip("/"))
+    address = _address(endpoint)
     if address.hostname not in ("localhost", "127.0.0.1", "::1") or not address.port:
         return ""
     try:
@@ -60,6 +62,24 @@ def _hint(options: Any) -> str:
         start = "wingbeat up --detach" + (f" --data-dir {shlex.quote(folder)}" if folder else "")
         return f"No server is running at {address.netloc}. If it is Wingbeat's, start it: {start}"
     return ""
+
+
+def unused_server_hint() -> str:
+    """For a script without a configuration. Empty unless the server that `wingbeat run` would use is running."""
+    folder = Path(os.environ.get("WINGBEAT_DATA_DIR") or default_data_dir())
+    try:
+        address = _address(yaml.safe_load((folder / "flyte.yaml").read_bytes())["admin"]["endpoint"])
+        if address.hostname not in ("localhost", "127.0.0.1", "::1"):
+            return ""
+        socket.create_connection((address.hostname, address.port or 443), timeout=1).close()
+    except (OSError, ValueError, LookupError, TypeError, yaml.YAMLError):
+        return ""
+    init = shlex.join([program("wingbeat"), "init"])
+    return f"No configuration was found, so the tasks run in this process. To use the local server, run: {init}"
+
+
+def _address(endpoint: str) -> SplitResult:
+    return urlsplit("//" + endpoint.rpartition("://")[2].lstrip("/"))
 
 
 def _data_folder(config: Path) -> str:

@@ -68,8 +68,8 @@ def make_view(*, err: bool = False) -> View:
 class Follower:
     """Each line of each attempt reaches the view once: a position advances only with a response that is shown."""
 
-    def __init__(self, run: RunSource, view: View) -> None:
-        self._run, self._view = run, view
+    def __init__(self, run: RunSource, view: View, *, with_logs: bool = True) -> None:
+        self._run, self._view, self._with_logs = run, view, with_logs
         self.tree = Tree()
         self.known_warnings: Sequence[str] = ()
         """Those that the user has just read, and that are left out."""
@@ -92,7 +92,7 @@ class Follower:
         progress: Progress = self.get("progress", cursor=self._cursor, limit=PAGE, wait=round(self._wait, 2))
         self._cursor, self._more = progress["cursor"], progress["more"]
         changed = self.tree.update(progress["actions"])
-        for node in changed:
+        for node in changed if self._with_logs else ():
             self._track(node)
         if self.tree.root.ended:
             self._ending, self._live = self._ending | self._live, {}

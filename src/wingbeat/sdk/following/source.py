@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 from typing import Any, Protocol
 
 
@@ -24,6 +26,15 @@ class Unreachable(RequestError):
 
 class NotFound(RequestError):
     """The server has no such route, or no such object."""
+
+
+def server_message(body: bytes) -> str:
+    """The message of an error in one of Wingbeat's JSON formats; empty for any other body."""
+    with contextlib.suppress(ValueError, RecursionError):
+        match json.loads(body):
+            case {"error": str(message)} | {"message": str(message)}:
+                return message
+    return ""
 
 
 class RunSource(Protocol):

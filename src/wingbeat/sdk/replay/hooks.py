@@ -20,6 +20,7 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any, NamedTuple
 
+from ..arguments import ignored_arguments
 from ..masking import install as install_masking
 from ..needs import installed, replace, unmet
 from ..queues import FEATURE as QUEUES
@@ -147,6 +148,8 @@ async def call_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any
     if (branch := current()) is None:
         return await original(controller, *args, **kwargs)
     task = args[1] if isinstance(args[0], int) else args[0]  # Older SDKs pass a sequence number first.
+    for warning in ignored_arguments(task, kwargs):
+        branch.launch.differences.notify(warning)
     async with branch.launch.enter(branch, f"task {task.name}", "", _variables_of(task)) as call:
         call.arguments = args, kwargs
         result = await original(controller, *args, **kwargs)

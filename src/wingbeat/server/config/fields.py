@@ -15,6 +15,7 @@ from pydantic import AfterValidator, Field, ValidationInfo, field_validator
 
 from wingbeat.auth.groups import GroupRoles
 from wingbeat.installation import extra_command
+from wingbeat.sdk.programs import default_data_dir as default_data_dir
 from wingbeat.server.config import quantities
 from wingbeat.server.config.field_types import REGISTRY as REGISTRY
 from wingbeat.server.config.field_types import (
@@ -44,12 +45,6 @@ from wingbeat.server.config.slurm import SlurmFields
 DEFAULT_PORT = 7878
 DEFAULT_APPS_PORT = 30081
 """That of Flyte's own local installation."""
-
-
-def default_data_dir() -> Path:
-    base = os.environ.get("XDG_DATA_HOME", "")
-    # The specification of these folders says to ignore relative paths.
-    return (Path(base) if base.startswith("/") else Path.home() / ".local" / "share") / "wingbeat"
 
 
 class CommonFields:

@@ -1,0 +1,22 @@
+"""Names the arguments that the SDK drops without an error, because the task has no such parameter."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterable
+from typing import Any
+
+
+def ignored_arguments(task: Any, names: Iterable[str]) -> list[str]:
+    """A warning for each. `task` is a template, or the details of a deployed task."""
+    interface = getattr(task, "native_interface", None) or getattr(task, "interface", None)
+    parameters = getattr(interface, "inputs", None)
+    if not isinstance(parameters, dict):
+        return []
+    warnings = []
+    for name in names:
+        if name not in parameters:
+            similar = difflib.get_close_matches(name, parameters, n=1, cutoff=0.5)
+            advice = f"did you mean `{similar[0]}`?" if similar else f"it has {', '.join(parameters) or 'none'}"
+            warnings.append(f"the argument `{name}` is ignored, because {task.name} has no such parameter; {advice}")
+    return warnings

@@ -1,0 +1,73 @@
+"""Prints the plan of a recovery that a script, a notebook or `flyte run` starts with a label."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from flyte._initialize import get_init_config
+from flyte.syncify import syncify
+from flyteidl2.common.identifier_pb2 import ActionIdentifier, RunIdentifier
+
+from ..following.reuse import Plan, fetch_plan, plan_lines
+from ..following.tree import ROOT
+from ..launcher import Draft, in_thread
+from ..needs import replace
+from ..printing import echo
+from ..recovery_keys import LABEL_RECOVER_FROM, LABEL_RERUN, LABEL_REUSE
+from ..terminal_text import safe
+from . import starts
+from .notebooks import is_notebook
+from .routes import ActionRoutes
+
+_OPTIONS_AS_LABELS = f"  Here, options are labels, such as {LABEL_REUSE}=TASK,TASK and {LABEL_RERUN}=TASK"
+
+shown_plans: dict[str, Plan] = {}
+"""The last one, by the name of its run."""
+
+
+@functools.cache
+def install() -> None:
+    replace(starts.CREATE_RUN, _with_plan)
+
+
+def _with_plan(create: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    @functools.wraps(create)
+    async def create_run(client: Any, request: Any, **options: Any) -> Any:
+        plan = None
+        if LABEL_RECOVER_FROM in request.run_spec.labels.values:
+            draft = Draft(request, get_init_config().root_dir, starts.last_bundle, starts.inputs.get())
+            plan = await in_thread(_show_plan, draft)
+        response = await create(client, request, **options)
+        if plan:
+            shown_plans.clear()
+            shown_plans[response.run.action.id.run.name] = plan
+        return response
+
+    return create_run
+
+
+def _show_plan(draft: Draft) -> Plan | None:
+    """A run does not depend on its plan. Without one, the request is sent anyway, and reports any error."""
+    run, project = draft.request.run_id, draft.request.project_id
+    source = RunIdentifier(
+        org=run.org or project.organization,
+        project=run.project or project.name,
+        domain=run.domain or project.domain,
+        name=draft.request.run_spec.labels.values[LABEL_RECOVER_FROM],
+    )
+    routes = ActionRoutes(ActionIdentifier(run=source, name=ROOT))
+    try:
+        syncify(routes.details)()
+        if not routes.is_wingbeat:
+            return None
+        plan = fetch_plan(syncify(routes.post), draft)
+    except Exception as error:
+        echo(safe(f"Warning: there is no plan for this recovery: {error}"), err=True)
+        return None
+    lines = list(plan_lines(plan))
+    if any("--re" in line for line in lines):
+        lines.append(_OPTIONS_AS_LABELS)
+    echo("\n".join(lines), err=not is_notebook())
+    return plan

@@ -1,0 +1,137 @@
+"""What the client plugin says when a run starts: ignored arguments, an unused server, and a recovery's plan."""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import functools
+import sys
+import traceback
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from ..needs import installed, replace, unmet
+from ..recovery_keys import LABEL_RECOVER_FROM
+from ..resident import BUNDLE_LIST, observe_bundles
+from ..terminal_text import safe
+from .deferred import after_import
+
+_RUN = "syncify flyte._run:_Runner.run"
+_NEW_RUNNER = "def flyte._run:_Runner.__init__(force_mode)"
+_INIT = "syncify flyte._initialize:init_from_config"
+NEEDS = (
+    _RUN,
+    _NEW_RUNNER,
+    _INIT,
+    "attribute flyte._run:_Runner._mode",
+    "def flyte.config._reader:resolve_config_path",
+)
+CREATE_RUN = "async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run"
+_LOCAL_CALL = "async flyte._internal.controllers._local_controller:LocalController.submit"
+OWN_PLAN = "recovery plan of a command"
+"""In `installed()`: the command prints the plan itself."""
+_SEARCHED = "configuration searched"
+"""In `installed()`: `init_from_config` has been called."""
+
+inputs: contextvars.ContextVar[Sequence[Any]] = contextvars.ContextVar("wingbeat_inputs", default=())
+"""Those of the run that is being started."""
+last_bundle: list[Path] = []
+_said: set[str] = set()
+
+
+def install() -> None:
+    replace(_RUN, _observed)
+    replace(_NEW_RUNNER, _noting_mode)
+    replace(_INIT, _noting_search)
+    # The SDK loads this plugin during that call, unless a task's definition has made it do so before.
+    if any(frame.f_code.co_name == "init_from_config" for frame, _ in traceback.walk_stack(None)):
+        installed().add(_SEARCHED)
+    after_import("flyte._code_bundle.bundle", _observe_bundles)
+    after_import("flyte._internal.controllers._local_controller", _observe_local_calls)
+
+
+def _observe_bundles() -> None:
+    def remember(files: list[Path]) -> None:
+        last_bundle[:] = files
+
+    if not unmet((BUNDLE_LIST,)):
+        observe_bundles(remember)
+
+
+def _observe_local_calls() -> None:
+    def wrap(submit: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+        @functools.wraps(submit)
+        async def checked(controller: Any, task: Any, /, *args: Any, **kwargs: Any) -> Any:
+            _warn_of_arguments(task, kwargs)
+            return await submit(controller, task, *args, **kwargs)
+
+        return checked
+
+    if not unmet((_LOCAL_CALL,)):
+        replace(_LOCAL_CALL, wrap)
+
+
+def _noting_mode(create: Callable[..., None]) -> Callable[..., None]:
+    @functools.wraps(create)
+    def noted(runner: Any, force_mode: str | None = None, *args: Any, **kwargs: Any) -> None:
+        create(runner, force_mode, *args, **kwargs)
+        runner._wingbeat_has_chosen_mode = bool(force_mode)
+
+    return noted
+
+
+def _noting_search(init: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    @functools.wraps(init)
+    async def noted(*args: Any, **kwargs: Any) -> Any:
+        installed().add(_SEARCHED)
+        return await init(*args, **kwargs)
+
+    return noted
+
+
+def _observed(start: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    @functools.wraps(start)
+    async def run(runner: Any, task: Any, *args: Any, **kwargs: Any) -> Any:
+        _warn_of_arguments(await _fetched(task) if kwargs else task, kwargs)
+        if runner._mode == "local" and not getattr(runner, "_wingbeat_has_chosen_mode", True):
+            _mention_unused_server()
+        is_recovery = LABEL_RECOVER_FROM in (getattr(runner, "_labels", None) or ())
+        if is_recovery and runner._mode == "remote" and OWN_PLAN not in installed() and not unmet((CREATE_RUN,)):
+            import_module(".plans", __package__).install()
+        inputs.set((*args, *kwargs.values()))
+        return await start(runner, task, *args, **kwargs)
+
+    return run
+
+
+async def _fetched(task: Any) -> Any:
+    """The SDK keeps the details of a deployed task, so this adds no request. It also reports a failure."""
+    if type(task).__name__ == "LazyEntity":
+        with contextlib.suppress(Exception):
+            return await task.fetch.aio()
+        return None
+    return task
+
+
+def _warn_of_arguments(task: Any, names: Iterable[str]) -> None:
+    from ..arguments import ignored_arguments
+
+    for warning in ignored_arguments(task, names):
+        _say_once(f"Warning: {warning}")
+
+
+def _mention_unused_server() -> None:
+    if _SEARCHED not in installed() or import_module("flyte._initialize").get_init_config().source_config_path:
+        return
+    from .server_hints import unused_server_hint
+
+    if import_module("flyte.config._reader").resolve_config_path() is None and (hint := unused_server_hint()):
+        _say_once(hint)
+
+
+def _say_once(line: str) -> None:
+    if line not in _said:
+        _said.add(line)
+        print(safe(line), file=sys.stderr)
