@@ -84,6 +84,21 @@ def test_a_parents_report_is_dropped_although_it_quotes_the_log_of_a_killed_chil
     assert [text for _, text, _ in LogReader().read([(1, line, False, True) for line in lines])] == lines[-2:]
 
 
+@pytest.mark.parametrize("message", ["x" * 200_000, "\n".join(f"row {n}" for n in range(5000))], ids=["long", "tall"])
+def test_a_report_of_a_huge_exception_is_dropped_whole(message):
+    log = (
+        f"[flyte] ERROR Task failed with error: {message}\nTraceback (most recent call last):\n"
+        f'  File "jobs.py", line 1, in f\nValueError: {message}\n'
+        f'[flyte] ERROR Task f failed with error: Error(err=code: "ValueError"\nmessage: {message!r}\nkind: USER\n'
+        f", recoverable=True)\n{'y' * 40_000}"
+    )
+    size = 8192
+    pieces = [
+        (1, x[at : at + size], False, at + size >= len(x)) for x in log.split("\n") for at in range(0, len(x), size)
+    ]
+    assert "".join(text for _, text, _ in LogReader().read(pieces)) == "y" * 40_000
+
+
 def test_the_sdks_routine_warnings_in_a_job_are_not_shown():
     lines = [f"[flyte] WARNING Flyte runtime {what} for action a0 with run name r" for what in ("started", "completed")]
     assert list(LogReader().read([(1, line, False, True) for line in lines])) == []

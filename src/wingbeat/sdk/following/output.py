@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from ..terminal_text import as_displayed, safe
 
 MAX_LINE = 16_000
-MAX_MESSAGE_LINES = 200
+MAX_MESSAGE_LINES = 500_000
 _STARTED = re.compile(r"attempt \d+ started, pid \d+")
 _SDK_RECORD = re.compile(r"(?:\[[\w.-]+\]\[[\w.-]+\] )?\[flyte\] [A-Z]+ (.*)")
 _ROUTINE = ("Flyte runtime started for action", "Flyte runtime completed for action")
@@ -34,7 +34,10 @@ class LogReader:
         self.unfinished = ""
         self._at = 0
         self._within = ""
-        self._message: list[str] = []
+        self._message: set[int] = set()
+        """The hashes of the lines of the exception's message."""
+        self._shows_rest: bool | None = None
+        """Within a line that has been cut: the decision about its first part."""
 
     def read(self, pieces: Iterable[tuple[int, str, bool, bool]]) -> Iterator[tuple[int, str, bool]]:
         """The time and text of each line to show, and whether it is the server's own."""
@@ -48,7 +51,9 @@ class LogReader:
             text = self.unfinished + piece
             if complete or len(text := text[max(text.rstrip("\r").rfind("\r"), 0) :]) > MAX_LINE:
                 self.unfinished = ""
-                if self._is_shown(text):
+                is_shown = self._is_shown(text) if self._shows_rest is None else self._shows_rest
+                self._shows_rest = None if complete else is_shown
+                if is_shown:
                     yield self._at, safe(as_displayed(text)), False
             else:
                 self.unfinished = text
@@ -56,15 +61,16 @@ class LogReader:
     def flush(self) -> Iterator[tuple[int, str, bool]]:
         """For the end of the log."""
         text, self.unfinished = self.unfinished, ""
-        if text:
+        is_dropped, self._shows_rest = self._shows_rest is False, None
+        if text and not is_dropped:
             yield self._at, safe(as_displayed(text)), False
 
     def _is_shown(self, line: str) -> bool:
         # The error of a killed child quotes the end of its log, which has records of the SDK too.
-        is_quoted = self._within == "message" or (self._within == "after" and line in self._message)
+        is_quoted = self._within == "message" or (self._within == "after" and hash(line) in self._message)
         if not is_quoted and (record := _SDK_RECORD.match(line)):
             self._within = "message" if record[1].startswith(_EXCEPTION) else "dump" if _DUMP.match(record[1]) else ""
-            self._message = []
+            self._message = set()
             return not self._within and not record[1].startswith(_ROUTINE)
         if self._within == "dump":
             field = _DUMP_FIELD.match(line)
@@ -76,10 +82,10 @@ class LogReader:
         if _TRACEBACK.match(line):
             self._within = "frames"
         elif self._within == "message":
-            self._message.append(line)
+            self._message.add(hash(line))
             self._within = "message" if len(self._message) < MAX_MESSAGE_LINES else ""
         elif self._within == "frames":
             self._within = "frames" if line.startswith(" ") else "after"
         else:
-            return line not in self._message and not _CHAINED.match(line)
+            return hash(line) not in self._message and not _CHAINED.match(line)
         return False
