@@ -16,6 +16,7 @@ import msgspec
 from uv import find_uv_bin
 
 from wingbeat.images.failures import BuildFailed
+from wingbeat.machine.launch.variables import user_home
 
 _NAME = re.compile(r"python3(\.\d+)?")
 _PROGRAM = "import json, platform, sys; print(json.dumps([platform.python_version(), sys.base_prefix]))"
@@ -28,6 +29,8 @@ print(json.dumps([sys._base_executable, platform.python_version(), folders]))
 OLDEST = (3, 10)
 """Older ones cannot have the SDK."""
 _SERVER_PATH = "_WINGBEAT_SERVER_PATH"
+_SERVER_HOME = "_WINGBEAT_SERVER_HOME"
+_UV_PYTHONS = ".local/share/uv/python"
 _FETCH_SECONDS = 300
 _COMPILE = {"UV_COMPILE_BYTECODE": "1"}
 """Sandboxes cannot store the standard library's bytecode."""
@@ -153,25 +156,35 @@ def _own() -> str:
 
 def managed_folder() -> Path:
     """Where uv installs the Pythons that it fetches."""
-    return Path(os.environ.get("UV_PYTHON_INSTALL_DIR") or Path.home() / ".local/share/uv/python")
+    return Path(os.environ.get("UV_PYTHON_INSTALL_DIR") or Path.home() / _UV_PYTHONS)
 
 
 def search_variables() -> dict[str, str]:
     """With these, a builder finds the interpreters that this process finds, although its own variables differ."""
-    names = {_SERVER_PATH: "PATH", "PYENV_ROOT": "PYENV_ROOT"}
+    names = {_SERVER_PATH: "PATH", _SERVER_HOME: "HOME", "PYENV_ROOT": "PYENV_ROOT"}
     return {name: os.environ[source] for name, source in names.items() if source in os.environ}
 
 
 def candidates() -> Iterator[Path]:
     """Every interpreter that an environment may be built on."""
     yield Path(_own())
-    for root in (Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv") / "versions", managed_folder()):
+    for root in _managers_folders():
         yield from filter(_is_executable, (folder / "bin" / "python3" for folder in _entries(root)))
     path = (os.environ.get("PATH", ""), "/usr/local/bin", "/usr/bin", os.environ.get(_SERVER_PATH, ""))
     for entry in dict.fromkeys(os.pathsep.join(path).split(os.pathsep)):
         folder = Path(entry)
         if entry.startswith("/") and folder.name != "shims":
             yield from filter(_is_executable, (file for file in _entries(folder) if _NAME.fullmatch(file.name)))
+
+
+def _managers_folders() -> Iterator[Path]:
+    """Where pyenv and uv keep their Pythons. A builder's HOME is the account's, which need not be the server's, so
+    both of them search both."""
+    named = (os.environ.get(_SERVER_HOME) or os.environ.get("HOME"), user_home())
+    homes = [Path(home) for home in dict.fromkeys(named) if home]
+    pyenv, uv = os.environ.get("PYENV_ROOT"), os.environ.get("UV_PYTHON_INSTALL_DIR")
+    yield from [Path(pyenv, "versions")] if pyenv else [home / ".pyenv/versions" for home in homes]
+    yield from [Path(uv)] if uv else [home / _UV_PYTHONS for home in homes]
 
 
 def _entries(folder: Path) -> list[Path]:
