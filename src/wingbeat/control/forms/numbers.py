@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import math
 import re
 from typing import Any
 
-MAX_EXACT = 2**53 - 1
+from wingbeat.resources.literal_json import MAX_EXACT as MAX_EXACT
+from wingbeat.resources.literal_json import number_to_json
 
-
-def to_json(number: float) -> float | str:
-    exact = abs(number) <= MAX_EXACT if isinstance(number, int) else math.isfinite(number)
-    return number if exact else str(number)
+to_json = number_to_json
 
 
 def integer(value: Any) -> int:

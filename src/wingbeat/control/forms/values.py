@@ -11,13 +11,14 @@ from typing import Any
 import msgspec
 from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.core.types_pb2 import BlobType, SimpleType
-from google.protobuf.json_format import MessageToDict
 
 from wingbeat.control.data.inputs import describe_type
 from wingbeat.control.forms import numbers
 from wingbeat.control.forms.schemas import schema_of
 from wingbeat.control.forms.structs import typed
 from wingbeat.plugins.common.quantities import parse_seconds
+from wingbeat.resources.literal_json import iso_duration as iso_duration
+from wingbeat.resources.literal_json import to_json as to_json
 
 
 class _Stored(msgspec.Struct):
@@ -27,55 +28,6 @@ class _Stored(msgspec.Struct):
     def __post_init__(self) -> None:
         if not self.uri:
             raise ValueError("the URI is empty")
-
-
-def to_json(literal: Any) -> Any:
-    scalar = literal.scalar
-    match scalar.WhichOneof("value") or literal.WhichOneof("value"):
-        case "collection":
-            return [to_json(each) for each in literal.collection.literals]
-        case "map":
-            return {key: to_json(each) for key, each in literal.map.literals.items()}
-        case "union":
-            return to_json(scalar.union.value)
-        case "none_type":
-            return None
-        case "primitive" if kind := scalar.primitive.WhichOneof("value"):
-            value = getattr(scalar.primitive, kind)
-            if kind == "datetime":
-                return value.ToJsonString()
-            return iso_duration(value.ToNanoseconds()) if kind == "duration" else _plain(value)
-        case "binary":
-            data = scalar.binary.value
-            return _plain(msgspec.msgpack.decode(data) if scalar.binary.tag == "msgpack" else data)
-        case "generic":
-            return MessageToDict(scalar.generic)
-        case "blob":
-            type = scalar.blob.metadata.type
-            dimensionality = BlobType.BlobDimensionality.Name(type.dimensionality)
-            return {"uri": scalar.blob.uri, "format": type.format, "dimensionality": dimensionality}
-        case "structured_dataset":
-            frame = scalar.structured_dataset
-            return {"uri": frame.uri, "format": frame.metadata.structured_dataset_type.format}
-        case other:
-            raise ValueError(f"a launch form cannot hold its value ({other or 'empty'})")
-
-
-def iso_duration(nanoseconds: int) -> str:
-    """In its largest units, such as `P1DT8H30M`."""
-    seconds, fraction = divmod(abs(nanoseconds), 10**9)
-    days, hours, minutes = seconds // 86400, seconds // 3600 % 24, seconds // 60 % 60
-    rest = f"{seconds % 60}.{fraction:09}".rstrip("0").removesuffix(".")
-    time = f"{hours}H" * bool(hours) + f"{minutes}M" * bool(minutes) + f"{rest}S" * (rest != "0" or not nanoseconds)
-    return "-" * (nanoseconds < 0) + "P" + f"{days}D" * bool(days) + f"T{time}" * bool(time)
-
-
-def _plain(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {str(key): _plain(each) for key, each in value.items()}
-    if isinstance(value, list):
-        return [_plain(each) for each in value]
-    return numbers.to_json(value) if isinstance(value, int | float) else msgspec.to_builtins(value)
 
 
 def to_literal(value: Any, type: Any) -> Any:
