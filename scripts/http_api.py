@@ -17,6 +17,7 @@ from wingbeat.server.console.routes import (
     PAUSES,
     PRUNE,
     RECOVERY,
+    REQUIREMENTS,
     SIGNALS,
     TRIGGERS,
     UPLOADS,
@@ -30,7 +31,7 @@ from wingbeat.server.web.responses import Response
 
 ROOT = Path(__file__).parents[1]
 SECTIONS = (
-    *(HEALTH, PAGES, V1, APPS, BACKFILLS, PAUSES, RECOVERY, TRIGGERS, UPLOADS, PRUNE, USAGE, SIGNALS),
+    *(HEALTH, PAGES, V1, APPS, BACKFILLS, PAUSES, RECOVERY, REQUIREMENTS, TRIGGERS, UPLOADS, PRUNE, USAGE, SIGNALS),
     *(LOGIN, APP_LOGIN, OAUTH, USERS, DOCTOR),
 )
 SCOPED = f"{V1.prefix}/{{project}}/{{domain}}/"

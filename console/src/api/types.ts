@@ -385,9 +385,10 @@ export interface Offboarded {
   continuing: string[];
 }
 
-/** `failures` has the task that failed first. If its parent then failed with an error of its own, that follows. `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the run, with those words in place of what is not known. `created` is in microseconds since 1970. The run's secrets are masked in all but `outputs`, which programs read. `masked_outputs` is there if they contain one. `secret_options` are those options of the command that did, such as `--url` or `--env TOKEN`. */
+/** `failures` has the task that failed first. If its parent then failed with an error of its own, that follows. `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the run, with those words in place of what is not known. `created` is in microseconds since 1970. `caps` says to what the run's resource requests were capped, and `arguments` then begin with the option for that. The run's secrets are masked in all but `outputs`, which programs read. `masked_outputs` is there if they contain one. `secret_options` are those options of the command that did, such as `--url` or `--env TOKEN`. */
 export interface Outcome {
   arguments: string[];
+  caps?: string;
   created: number;
   failed: number;
   failures: FailedTask[];

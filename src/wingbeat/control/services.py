@@ -95,7 +95,8 @@ class ControlPlane:
         builder: Builder | None = None,
     ) -> None:
         user = settings.user or process_user()
-        images = images or NoImages()
+        self.settings = settings
+        self.images = images = images or NoImages()
         self.records = records = Records(db)
         self.grants = Grants(storage, records)
         self.feed = Feed(db)

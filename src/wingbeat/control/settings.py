@@ -6,6 +6,7 @@ import msgspec
 
 from wingbeat.execution.fields import Mode
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.scheduling.budget import Budget
 
 DOMAINS = (("development", "Development"), ("staging", "Staging"), ("production", "Production"))
 
@@ -53,6 +54,8 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """For tasks that request resources and name no queue."""
     namespace: str = "flyte"
     """Of the TaskActions. It is part of where their outputs go."""
+    machine: Budget | None = None
+    """The budget of the one machine that runs all tasks. None on Slurm and Kubernetes."""
 
     @property
     def runs_pods(self) -> bool:

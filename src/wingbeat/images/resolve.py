@@ -132,6 +132,11 @@ def resolve(image: str, here: Here) -> Rule:
     )
 
 
+def image_to_build_on(base_image: str, python: str) -> str:
+    """The default image with the Python that a build uses: that of its base if it is a default image, else `python`."""
+    return base_image if _DEFAULT.search(base_image) else f"flyte:py{python}"
+
+
 def same_minor(theirs: str, ours: str) -> bool:
     """Whether two versions of the SDK agree in what they write into tasks. True where one of them is unknown."""
     a, b = _MINOR.match(theirs), _MINOR.match(ours)

@@ -38,12 +38,14 @@ _HELD_BY_APPS = "; an app keeps its GPUs during a deployment, and for its minimu
 
 
 class LaunchError(Exception):
-    """The process can never start. `code` and `message` are shown to the task's author."""
+    """The process can never start. `code` and `message` are shown to the task's author. `problem` is the message
+    without its `remedy`."""
 
-    def __init__(self, code: str, message: str) -> None:
-        super().__init__(message)
+    def __init__(self, code: str, message: str, remedy: str = "") -> None:
         self.code = code
-        self.message = message
+        self.problem = message
+        self.message = f"{message} {remedy}" if remedy else message
+        super().__init__(self.message)
 
 
 class Budget:
@@ -152,13 +154,14 @@ class Budget:
             raise LaunchError(
                 "ResourcesExceedMachine",
                 f"It requests {size(claim.memory)} of memory, but this machine has {size(self.settings.memory)} for "
-                "tasks. Lower the request in its resources, or run it on a bigger machine.",
+                "tasks.",
+                "Lower the request in its resources, or run it on a bigger machine.",
             )
         if claim.gpus > self.settings.gpus:
             raise LaunchError(
                 "ResourcesExceedMachine",
-                f"It requests {count(claim.gpus, 'GPU')}, but this machine has {self.settings.gpus or 'none'}. Lower "
-                "the request in its resources, or run it on a machine with more GPUs.",
+                f"It requests {count(claim.gpus, 'GPU')}, but this machine has {self.settings.gpus or 'none'}.",
+                "Lower the request in its resources, or run it on a machine with more GPUs.",
             )
         total = self.total(claim.project)
         if claim.memory > total.memory or claim.gpus > total.gpus:
@@ -167,8 +170,8 @@ class Budget:
                 wanted, allowed = count(claim.gpus, "GPU"), str(total.gpus)
             raise LaunchError(
                 "ResourcesExceedQuota",
-                f"It requests {wanted}, but the quota of project {claim.project!r} is {allowed}. Lower the request in "
-                "its resources, or ask an administrator to raise the setting `quotas`.",
+                f"It requests {wanted}, but the quota of project {claim.project!r} is {allowed}.",
+                "Lower the request in its resources, or ask an administrator to raise the setting `quotas`.",
             )
         if claim.cpus > (cpus := total.cpus):
             owner = "that this machine has" if cpus == self.settings.cpus else "of its project's quota"

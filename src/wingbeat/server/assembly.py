@@ -44,6 +44,7 @@ from wingbeat.server.console.debugger import Debugger, Expose
 from wingbeat.server.console.files import Files
 from wingbeat.server.console.jobs import Job
 from wingbeat.server.console.recovery_plans import RecoveryPlans
+from wingbeat.server.console.requirements import RequirementCheck
 from wingbeat.server.console.routes import (
     APPS,
     BACKFILLS,
@@ -52,6 +53,7 @@ from wingbeat.server.console.routes import (
     PAUSES,
     PRUNE,
     RECOVERY,
+    REQUIREMENTS,
     SIGNALS,
     TRIGGERS,
     UPLOADS,
@@ -365,6 +367,7 @@ class Assembly(ABC):
             start_command=f"wingbeat {self.command}",
             slurm=settings.slurm_folder is not None,
             resource_queue=settings.slurm_default_queue,
+            machine=self.budget if self.command == "up" and settings.slurm_folder is None else None,
         )
         options: dict[str, Any] = {
             "secret_key_file": settings.data_dir / "secrets.key",
@@ -446,6 +449,7 @@ class Assembly(ABC):
         pauses = PauseService(self.database, self.store, settings.limits_by_queue, self._pause_feed.refresh)
         routes += PAUSES.bind(pauses)
         routes += RECOVERY.bind(RecoveryPlans(self.database, control.submission, locations, console.masks))
+        routes += REQUIREMENTS.bind(RequirementCheck(self.database, control))
         routes += [*TRIGGERS.bind(self.database), *UPLOADS.bind(Uploads(self.storage, control.projects))]
         routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs, self.cache_size))
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]

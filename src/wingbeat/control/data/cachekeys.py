@@ -20,6 +20,7 @@ from flyteidl2.task.common_pb2 import Inputs
 
 from wingbeat.engine.caching import ANNOTATION_SDK_KEY
 from wingbeat.resources import TaskAction
+from wingbeat.resources.caps import ANNOTATION_CAPS
 
 
 def _digest(data: bytes) -> str:
@@ -135,3 +136,12 @@ def normalize_key(action: TaskAction, template: Any, inputs: Any) -> None:
     elif key != given:
         action.spec.cache_key = key
         action.metadata.annotations[ANNOTATION_SDK_KEY] = given
+
+
+def separate_capped(action: TaskAction) -> None:
+    """Give a new action of a capped run a key that only runs with the same caps have. That includes a task that fits,
+    because its result may come from a child that does not."""
+    annotations = action.metadata.annotations
+    if action.spec.cache_key and ANNOTATION_CAPS in annotations:
+        action.spec.cache_key = _digest(f"{action.spec.cache_key}{annotations[ANNOTATION_CAPS]}".encode())
+        annotations.pop(ANNOTATION_SDK_KEY, None)

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 from wingbeat.catalog.inputs import InputCheck
 from wingbeat.catalog.locations import may_name_data
 from wingbeat.control.data.blobs import inputs_path, read_inputs
-from wingbeat.control.data.cachekeys import nested_inputs, normalize_key
+from wingbeat.control.data.cachekeys import nested_inputs, normalize_key, separate_capped
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import Busy, ControlError, Gone, InvalidRequest, NotNow
@@ -160,6 +160,7 @@ class Enqueuer:
             await self._warnings.admit(parent, request, task)
         action = child_action(id, parent, request, recover_from=taken.source)
         await self._normalize_key(action, request.task.spec.task_template)
+        separate_capped(action)
         await self._recovery.prepare(action, record, taken)
         await self._recovery.record_secrets(record, spec)
         try:

@@ -13,6 +13,7 @@ from flyteidl2.task.run_pb2 import RunSpec
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection
 from wingbeat.resources import ActionRecord, RunId
+from wingbeat.resources.caps import ANNOTATION_CAPS
 from wingbeat.resources.reuse import (
     ANNOTATION_PLAN,
     LABEL_RECOVER_FROM,
@@ -47,6 +48,8 @@ class Plan(msgspec.Struct, frozen=True):
     earlier: str
     """The run that it recovers."""
     reuses_unchanged: bool = False
+    caps: str = ""
+    """The annotation of a run whose resource requests are capped."""
 
 
 class Receipt(msgspec.Struct, frozen=True):
@@ -101,6 +104,7 @@ def plan_of(run_spec: bytes) -> Plan:
         variables={each.key: each.value for each in spec.envs.values},
         earlier=spec.relation.related_to.name if recovers else "",
         reuses_unchanged=spec.annotations.values.get(LABEL_REUSE_UNCHANGED) == "true",
+        caps=spec.annotations.values.get(ANNOTATION_CAPS, ""),
     )
 
 

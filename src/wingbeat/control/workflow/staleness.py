@@ -238,7 +238,10 @@ class Staleness:
         if not verdict.compared:
             return verdict
         earlier = await self._get(replace(origin, action=ROOT_ACTION))
-        old, new = plan_of(earlier.run_spec if earlier else b"").variables, plan_of(root.run_spec).variables
+        old_plan, new_plan = plan_of(earlier.run_spec if earlier else b""), plan_of(root.run_spec)
+        if old_plan.caps and old_plan.caps != new_plan.caps:
+            return Verdict.of_all(f"run {origin.run} had capped resources")
+        old, new = old_plan.variables, new_plan.variables
         paths = {(run | code_of(each).variables).get(SEARCH_PATH) for run, each in ((old, old_spec), (new, spec))}
         if verdict.ambiguous and len(paths) > 1:
             return Verdict.of_all("the module search path changed")

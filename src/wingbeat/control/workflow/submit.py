@@ -15,7 +15,7 @@ from wingbeat.auth import caller, caller_name
 from wingbeat.catalog.inputs import InputCheck
 from wingbeat.control.data import blobs, images
 from wingbeat.control.data.bundles import Bundles
-from wingbeat.control.data.cachekeys import normalize_key, root_cache_key
+from wingbeat.control.data.cachekeys import normalize_key, root_cache_key, separate_capped
 from wingbeat.control.data.grants import COPIES, Grants, take_grant
 from wingbeat.control.data.inputs import as_the_task_sees_them, complete
 from wingbeat.control.data.uploads import check_copied_inputs
@@ -33,6 +33,7 @@ from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.control.tenancy.run_defaults import add_defaults
 from wingbeat.control.tenancy.stored_settings import settings_of, take_over
+from wingbeat.control.workflow.caps import capped_warnings, set_caps
 from wingbeat.control.workflow.planning import Planner
 from wingbeat.control.workflow.recovery import Recovery, Taken
 from wingbeat.control.workflow.recovery_plan import take_labels, take_receipt
@@ -138,6 +139,7 @@ class Submission:
         if not wanted.run_spec.queue:
             ignored += await self._lost_queues.warnings(wanted.task, wanted.spec.task_template)
         take_over(wanted.run_spec, stored)
+        ignored += set_caps(wanted.run_spec, self._settings.machine, run.project)
         if images.is_build(wanted.spec.task_template):
             stored.ClearField("task_resource")  # The builder has its own limits.
             force = wanted.run_spec.overwrite_cache or wanted.run_spec.cache_config.overwrite_cache
@@ -199,6 +201,8 @@ class Submission:
         except ValueError as error:
             raise InvalidRequest(str(error)) from None
         normalize_key(action, template, seen)
+        separate_capped(action)
+        ignored += capped_warnings(template, annotations)
         spec = wanted.spec.SerializeToString(deterministic=True)
         await self._recovery.prepare(action, record, taken := Taken(source=recover_from))
         if rules:
@@ -229,6 +233,7 @@ class Submission:
         if not (chain := await self._recovery.source(wanted.run_spec, run)):
             raise InvalidRequest(f"the request recovers no run; add the label {LABEL_RECOVER_FROM}=RUN")
         take_over(wanted.run_spec, await self._db.read(lambda c: settings_of(c, run.org, run.domain, run.project)))
+        set_caps(wanted.run_spec, self._settings.machine, run.project)
         await self._bundles.check(wanted.spec.task_template)
         inputs, added = complete(await self._given_inputs(wanted), wanted.spec, wanted.task.name)
         root = self.record(run.action(ROOT_ACTION), wanted, request.source, now())

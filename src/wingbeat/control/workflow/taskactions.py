@@ -14,7 +14,7 @@ from wingbeat.control.data.blobs import inputs_path
 from wingbeat.control.settings import ControlSettings
 from wingbeat.images.resolve import BUILDER
 from wingbeat.plugins.attempt.pods import pod_of
-from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS, task_defaults
+from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS, resource_caps, task_defaults
 from wingbeat.resources import (
     ROOT_ACTION,
     ActionId,
@@ -130,8 +130,8 @@ def run_annotations(
 
 
 def _as_the_run_wants(template: Any, annotations: Mapping[str, str]) -> bytes:
-    """The template, with the run's task defaults and service account."""
-    template = task_defaults(annotations).apply(template)
+    """The template, with the run's task defaults, caps and service account."""
+    template = resource_caps(annotations).apply(task_defaults(annotations).apply(template))
     if account := annotations.get(ANNOTATION_SERVICE_ACCOUNT):
         own, template = template, TaskTemplate()
         template.CopyFrom(own)

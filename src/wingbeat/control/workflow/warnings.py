@@ -13,6 +13,7 @@ from wingbeat.control.deployments.tasks import find_spec
 from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.settings import ControlSettings
+from wingbeat.control.workflow.caps import capped_warnings
 from wingbeat.control.workflow.task_queues import LostQueues
 from wingbeat.control.workflow.taskactions import named_queue
 from wingbeat.database import Database, RecordNotFound, Records
@@ -73,6 +74,7 @@ class ChildWarnings:
                 raise
             warnings = admit(request, mode, TaskSpec.FromString(deployed))
         warnings += await self._of_queue(parent, request, task)
+        warnings += capped_warnings(request.task.spec.task_template, parent.metadata.annotations)
         if warnings and (key := (parent.metadata.uid, tuple(warnings))) not in self._recorded:
             await self.record(parent, warnings)
             if len(self._recorded) >= _REMEMBERED:

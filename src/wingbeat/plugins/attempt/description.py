@@ -69,7 +69,7 @@ def describe(
     template = context.template
     container = pod_of(template).container
     placeholders = argument_variables(context, namespace=namespace)
-    requests = resources(container.resources.limits) | resources(container.resources.requests)
+    requests = requests_of(container)
     base = context.action.spec.run_output_base
     environment = partial(task_environment, contract, context.id, run_output_base=base, attempt=context.attempt)
     own = {pair.key: pair.value for pair in container.env}
@@ -105,6 +105,11 @@ def memory_limit(container: Any) -> int:
     """Bytes; 0 where the task sets none."""
     limits, requests = resources(container.resources.limits), resources(container.resources.requests)
     return int(limits.get(Resources.MEMORY, 0)) or int(requests.get(Resources.MEMORY, 0))
+
+
+def requests_of(container: Any) -> dict[int, float]:
+    """A limit without a request is also the request. Raises PermanentPluginError."""
+    return resources(container.resources.limits) | resources(container.resources.requests)
 
 
 def resources(entries: Any) -> dict[int, float]:

@@ -11,7 +11,7 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.plugins.attempt.description import memory_limit
 from wingbeat.plugins.attempt.pods import pod_of
-from wingbeat.plugins.common.defaults import edit_resources, task_defaults
+from wingbeat.plugins.common.defaults import edit_resources, resource_caps, task_defaults
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import TaskAction
@@ -53,8 +53,10 @@ def memory_retry(action: TaskAction) -> MemoryRetry | None:
     """None unless the task or its run opts in. Raises ValueError for invalid settings."""
     run = action.spec.env_vars
     policy = _policy(action.spec.task_template, run.get(FACTOR), run.get(CEILING))
-    if policy and (maximum := task_defaults(action.metadata.annotations).max_memory):
-        return msgspec.structs.replace(policy, ceiling=min(policy.ceiling, maximum))
+    annotations = action.metadata.annotations
+    for maximum in (task_defaults(annotations).max_memory, resource_caps(annotations).max_memory):
+        if policy and maximum:
+            policy = msgspec.structs.replace(policy, ceiling=min(policy.ceiling, maximum))
     return policy
 
 

@@ -14,6 +14,7 @@ from flyteidl2.core.tasks_pb2 import Resources, TaskTemplate
 from google.protobuf.json_format import MessageToDict
 
 from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.resources.caps import ANNOTATION_CAPS
 
 ANNOTATION_TASK_DEFAULTS = "wingbeat.dev/task-defaults"
 _NAMES = {number: name.lower().replace("_", "-") for name, number in Resources.ResourceName.items()}
@@ -93,6 +94,12 @@ def edit_resources(template: Any, edit: Callable[[dict[str, Any]], dict[str, Any
 def task_defaults(annotations: Mapping[str, str]) -> TaskDefaults:
     text = annotations.get(ANNOTATION_TASK_DEFAULTS)
     return _decode(text) if text else NO_DEFAULTS
+
+
+def resource_caps(annotations: Mapping[str, str]) -> TaskDefaults:
+    """The ceilings of a capped run. Unlike a project's maximum, they give no limit to a task that declares none."""
+    text = annotations.get(ANNOTATION_CAPS)
+    return TaskDefaults(max=msgspec.json.decode(text, type=dict[str, str])) if text else NO_DEFAULTS
 
 
 @lru_cache(maxsize=128)

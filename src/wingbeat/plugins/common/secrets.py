@@ -50,10 +50,14 @@ def placement(secret: Any) -> Placement:
     return Placement(variables=(default, old), told={"FLYTE_SECRETS_ENV_PREFIX": OLD_PREFIX})
 
 
+def describe_absence(name: str, project: str, domain: str) -> str:
+    return f"the secret {name!r}, which does not exist in project {project}, domain {domain} or globally"
+
+
 def describe_missing(name: str, project: str, domain: str) -> str:
     """The suggested command has a scope, because a global secret is readable by every project."""
     return (
-        f"the secret {name!r}, which does not exist in project {project}, domain {domain} or globally; "
+        f"{describe_absence(name, project, domain)}; "
         f"create it: flyte create secret {name} --project {project} --domain {domain}"
     )
 

@@ -24,7 +24,11 @@ from wingbeat.execution.fields import newer_text
 from wingbeat.machine.protocol import DRAINING_AFTER, EXPIRING_AFTER
 from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS
 from wingbeat.resources import RunId
+from wingbeat.resources.caps import ANNOTATION_CAPS
 from wingbeat.resources.grants import ANNOTATION_DATA_GRANT
+
+_SIZING = (ANNOTATION_TASK_DEFAULTS, ANNOTATION_CAPS)
+"""The annotations of a run that change the size of its workers."""
 
 
 class Policy(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,7 +57,7 @@ def environment_of(context: TaskExecutionContext) -> Environment:
         context.action.spec.task_template,
         context.id.run_id,
         tuple(sorted(context.environment.items())),
-        context.action.metadata.annotations.get(ANNOTATION_TASK_DEFAULTS, ""),
+        "".join(context.action.metadata.annotations.get(name, "") for name in _SIZING),
         context.action.metadata.annotations.get(ANNOTATION_DATA_GRANT, ""),
         context.memory_raises,
     )

@@ -10,6 +10,7 @@ from flyteidl2.task.run_pb2 import RunSpec
 
 from wingbeat.control.data.cachekeys import interface_hash
 from wingbeat.control.data.inputs import describe_type
+from wingbeat.control.workflow.caps import describe_caps
 from wingbeat.database import Database, Records, rows
 from wingbeat.database.times import to_micros
 from wingbeat.resources import ROOT_ACTION, ActionRecord, CacheStatus
@@ -66,6 +67,10 @@ async def _explain(db: Database, storage: Storage, query: ActionQuery) -> CacheM
         return _only(f"The inputs cannot be compared with those of an earlier call. {error}")
     changes = [*_code_changes(await db.read(lambda c: template_of(c, closest.spec_digest)), template), *inputs]
     reason = "The cache key is unchanged, so the entry had expired, had been pruned or could not be read."
+    earlier_spec = RunSpec.FromString((await Records(db).get(closest.id.run_id.action(ROOT_ACTION))).run_spec)
+    before, after = (describe_caps(each.annotations.values) or "none" for each in (earlier_spec, spec))
+    if before != after:
+        changes.append({"name": "resource caps", "before": before, "after": after, "changed": True})
     if changes:
         reason = f"Changed: {', '.join(each['name'] for each in changes)}."
     return {"reason": reason, "since": summary(closest), "changes": changes}

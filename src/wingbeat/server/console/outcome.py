@@ -15,10 +15,12 @@ from flyteidl2.task.task_definition_pb2 import TaskSpec
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.forms.values import to_json
 from wingbeat.control.rpc.clock import now
+from wingbeat.control.workflow.caps import describe_caps
 from wingbeat.database import Filter, FilterFunction, Order, RecordQuery, Records
 from wingbeat.database.times import to_micros
 from wingbeat.plugins.common.traceback import last_traceback
-from wingbeat.resources import LOG_TAIL, ActionPhase, ActionRecord, ActionType, ErrorInfo
+from wingbeat.resources import LOG_TAIL, ROOT_ACTION, ActionPhase, ActionRecord, ActionType, ErrorInfo
+from wingbeat.resources.caps import CAP_RESOURCES
 from wingbeat.server.console import literals, words
 from wingbeat.server.console.masking import Mask, RunMasks
 from wingbeat.server.console.query import ActionQuery
@@ -57,7 +59,8 @@ class Outcome(TypedDict):
     """`failures` has the task that failed first. If its parent then failed with an error of its own, that follows.
 
     `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the
-    run, with those words in place of what is not known. `created` is in microseconds since 1970.
+    run, with those words in place of what is not known. `created` is in microseconds since 1970. `caps` says to
+    what the run's resource requests were capped, and `arguments` then begin with the option for that.
 
     The run's secrets are masked in all but `outputs`, which programs read. `masked_outputs` is there if they contain
     one. `secret_options` are those options of the command that did, such as `--url` or `--env TOKEN`."""
@@ -73,6 +76,7 @@ class Outcome(TypedDict):
     arguments: list[str]
     secret_options: NotRequired[list[str]]
     warnings: NotRequired[list[str]]
+    caps: NotRequired[str]
 
 
 async def outcome(records: Records, storage: Storage, masks: RunMasks, query: ActionQuery) -> Outcome:
@@ -101,6 +105,10 @@ async def outcome(records: Records, storage: Storage, masks: RunMasks, query: Ac
     events = (each for attempt in await records.attempts(id) for each in attempt.reasons)
     if warnings := [mask.text(each.message) for each in events if each.warning]:
         found["warnings"] = warnings
+    root = await records.get(id.run_id.action(ROOT_ACTION)) if record.parent else stored
+    if caps := describe_caps(RunSpec.FromString(root.run_spec).annotations.values):
+        found["caps"] = caps
+        found["arguments"] = [CAP_RESOURCES, *found["arguments"]] if can_continue else []
     if can_continue and mask:
         found["secret_options"] = await _secret_options(storage, record, mask)
     return found

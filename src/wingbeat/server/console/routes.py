@@ -36,6 +36,7 @@ from wingbeat.control.workflow.pauses import (
 )
 from wingbeat.database import Database, DatabaseUnavailable, Records
 from wingbeat.resources import ActionRecord, RunId
+from wingbeat.resources.requirements import RequirementsRequest, Shortage
 from wingbeat.resources.reuse import RecoveryPlan, RecoveryReport, StaleHits
 from wingbeat.scheduling.budget import Budget
 from wingbeat.scheduling.pauses import Pause
@@ -56,6 +57,7 @@ from wingbeat.server.console.outcome import Outcome, outcome
 from wingbeat.server.console.overview import Overview, overview
 from wingbeat.server.console.progress import Output, Progress, output, progress
 from wingbeat.server.console.recovery_plans import PlanRequest, RecoveryPlans
+from wingbeat.server.console.requirements import RequirementCheck
 from wingbeat.server.console.reuse import recovery_report, stale_hits
 from wingbeat.server.console.samples import UsageHistory, usage_history
 from wingbeat.server.console.schedule_grid import ScheduleGrid, schedule_grid
@@ -281,6 +283,11 @@ RECOVERY = Routes[RecoveryPlans](
     "/wingbeat/recovery", command_errors({Denied: 403, InvalidRequest: 400, Missing: 404, **_REFUSALS})
 )
 RECOVERY.json(POST, "/plan", runner("project"), PlanRequest, RecoveryPlan, RecoveryPlans.plan, audited=False)
+
+REQUIREMENTS = Routes[RequirementCheck]("/wingbeat/requirements", command_errors({InvalidRequest: 400, **_REFUSALS}))
+REQUIREMENTS.json(
+    POST, "", runner("project"), RequirementsRequest, list[Shortage], RequirementCheck.shortages, audited=False
+)
 
 UPLOADS = Routes[Uploads](
     "/wingbeat/uploads", command_errors({TooLarge: 413, InvalidRequest: 400, Missing: 404, **_REFUSALS})
