@@ -11,6 +11,7 @@ import click
 
 from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.following.connection import run_options
+from wingbeat.cli.requirements import cap_option
 from wingbeat.cli.run import RunCommand, run
 
 _REFUSED = {
@@ -31,6 +32,7 @@ _NO_RECOVERY = {"recover": None, "reuse": (), "rerun": (), "reuse_unchanged": Fa
 @click.option(
     "--reuse-unchanged", is_flag=True, help="Reuse tasks even if their image, environment variables or secrets change."
 )
+@cap_option
 @run_options
 def dev(arguments: tuple[str, ...], manual: bool, **values: Any) -> None:
     """Run a task, and whenever you save its code, rerun the steps that the edit affects.

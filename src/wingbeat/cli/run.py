@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 import click
 import msgspec
 
+from wingbeat.auth.principal import Role
 from wingbeat.cli.client_config import read_config
 from wingbeat.cli.elsewhere import refuse_if_elsewhere
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, EXIT_USAGE, CliError, command, explained
@@ -24,9 +25,11 @@ from wingbeat.cli.following.session import Session, json_option
 from wingbeat.cli.options import as_arguments, settings_of
 from wingbeat.cli.recovery import recovery_labels, recovery_options
 from wingbeat.cli.recovery_plan import PlanPrinter
+from wingbeat.cli.requirements import ShortageReport, cap_option, require_role
 from wingbeat.cli.server import chosen_values
 from wingbeat.cli.target import find_target
 from wingbeat.cli.terminal import echo
+from wingbeat.resources.caps import CAP_RESOURCES, LABEL_CAP_RESOURCES
 from wingbeat.sdk import launcher
 from wingbeat.sdk.needs import unmet
 from wingbeat.text import safe
@@ -34,6 +37,7 @@ from wingbeat.text import safe
 _SUBCOMMANDS = ("hello", "deployed-task", "python-script")
 _NOT_REPEATED = ("name", "follow")
 """Options that the command to continue leaves out."""
+_REPEATED_WHEN_CAPPING = ("recover", "reuse", "rerun", "reuse_unchanged", "dry_run", "manual")
 
 
 class RunCommand(click.Command):
@@ -54,8 +58,25 @@ class RunCommand(click.Command):
         return super().parse_args(ctx, args)
 
 
+class RunSession(Session):
+    """A session that submits its run. The warnings that it prints before the run exists are also in its JSON."""
+
+    def __init__(self, *, as_json: bool) -> None:
+        super().__init__(as_json=as_json)
+        self._warnings: list[str] = []
+
+    def warn(self, message: str) -> None:
+        self._warnings.append(message)
+        echo(f"Warning: {safe(message)}", err=True)
+
+    def finish(self, result: dict[str, Any], *, success: bool) -> NoReturn:
+        warnings = list(dict.fromkeys([*self._warnings, *result.get("warnings", ())]))
+        super().finish({**result, "warnings": warnings}, success=success)
+
+
 @click.command(cls=RunCommand, params=list(recovery_options()), context_settings={"allow_interspersed_args": False})
 @click.argument("arguments", metavar="FILE TASK [INPUTS]", nargs=-1, required=True)
+@cap_option
 @run_options
 @json_option
 def run(
@@ -79,15 +100,20 @@ def run(
     local = values["local"] or values["tracked"]
     if labels and local:
         raise click.UsageError("--recover continues a run on a server; remove --local or --tracked")
+    if values["cap_resources"] and local:
+        raise click.UsageError(f"a local run ignores resource requests; remove {CAP_RESOURCES}")
     if arguments[0] not in _SUBCOMMANDS and not Path(arguments[0]).exists():
         raise CliError(f"the file {arguments[0]} does not exist", "wingbeat run --help", EXIT_USAGE)
-    session = Session(as_json=as_json)
+    session = RunSession(as_json=as_json)
     with session.detachable():
         only_asks = arguments[-1] == "--help" or (len(arguments) == 1 and arguments[0] != "hello")
         serverless = (values["local"] and not values["tracked"]) or (only_asks and arguments[0] != "deployed-task")
         connection = None if serverless else connect(values)
         if connection:
-            connection.check()
+            if only_asks:
+                connection.check()
+            else:
+                require_runner(connection, values)
             connection.server.unset_other_login()
         printer = plan_printer(connection, values, dry_run=dry_run) if labels else None
         result = launch(session, connection, labels, values, arguments, printer)
@@ -100,7 +126,7 @@ def run(
             connection = connection or Connection(values)  # The last input was the text `--help`.
             started, own = started_run(connection, result, values), own_arguments(connection, values, arguments)
             if problem:
-                echo(f"Warning: the run has started without a plan: {problem}", err=True)
+                session.warn(f"the run has started without a plan: {problem}")
             link = result.debug_url if values["debug"] else None
             outcome = session.follow(started, own=own, link=link, plan=printer.plan if printer else None)
             session.end(started, outcome, own, plan)
@@ -121,7 +147,13 @@ def started_run(connection: Connection, result: launcher.Submitted, values: Mapp
 
 def own_arguments(connection: Connection, values: Mapping[str, Any], arguments: Sequence[str]) -> list[str]:
     """What the command to continue the run repeats."""
-    return [*connection.options, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
+    capped = [CAP_RESOURCES] if values["cap_resources"] else []
+    return [*connection.options, *capped, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
+
+
+def require_runner(connection: Connection, values: Mapping[str, Any]) -> None:
+    """Raises CliError. The SDK would find out only when it uploads the code, and would not name the role."""
+    require_role(connection, Role.RUNNER, "starting a run", values.get("run_project") or "")
 
 
 def not_started(connection: Connection | None, result: launcher.Failed) -> CliError:
@@ -166,7 +198,7 @@ def plan_printer(connection: Connection | None, values: Mapping[str, Any], *, dr
 
 
 def launch(
-    session: Session,
+    session: RunSession,
     connection: Connection | None,
     labels: Mapping[str, str],
     values: Mapping[str, Any],
@@ -177,31 +209,57 @@ def launch(
         if connection:
             session.follow(Run(connection, build.name, build.project, build.domain), is_build=True)
 
-    def warn(message: str) -> None:
-        echo(f"Warning: {safe(message)}", err=True)
-
     server = [str(word) for word in connection.server.client] if connection else []
     scope = {name: getattr(connection, name) if connection else values[name] for name in ("project", "domain")}
     if arguments[0] == "deployed-task":  # The SDK would ask for these, unless its configuration has them.
         scope |= {f"run-{name}": value for name, value in scope.items()}
     options = [*(f"--{name}={value}" for name, value in scope.items() if value), *_flyte_options(values)]
     key_file = connection.server.key_file if connection else ""
+    key_file = key_file and str(Path(key_file).absolute())
+    check = _shortage_report(session, connection, values, arguments) if connection else None
+    if values["cap_resources"]:
+        labels = {**labels, LABEL_CAP_RESOURCES: "true"}
     gc.freeze()  # Importing a large library would otherwise start a collection of all that is loaded so far.
     try:
-        return launcher.Launcher(labels, follow_build, warn, key_file and str(Path(key_file).absolute()), printer)(
+        return launcher.Launcher(labels, follow_build, session.warn, key_file, printer, check)(
             [*server, "run", *options, *_relative(arguments)], unwind=not values["tui"]
         )
     except click.ClickException as error:
         raise _load_error(error, arguments) from None
 
 
+def _shortage_report(
+    session: RunSession, connection: Connection, values: Mapping[str, Any], arguments: Sequence[str]
+) -> ShortageReport:
+    context = click.get_current_context()
+    return ShortageReport(
+        connection,
+        session.warn,
+        scope=(values.get("run_project") or connection.project, values.get("run_domain") or connection.domain),
+        capped=values["cap_resources"],
+        verb=context.command.name or "run",
+        repeat=[*_own_options(context), *own_arguments(connection, values, arguments)],
+    )
+
+
+def _own_options(context: click.Context) -> Iterator[str]:
+    """Those that were given, of the options that only `wingbeat run` or `wingbeat dev` has."""
+    for option in context.command.params:
+        if option.name in _REPEATED_WHEN_CAPPING and given(option.name):
+            yield from _words(option, context.params[option.name])
+
+
+def _words(option: Any, value: Any) -> Iterator[str]:
+    flag = max(option.opts, key=len)
+    for each in value if option.multiple else [value]:
+        yield from (flag,) if option.is_flag else (flag, str(each))
+
+
 def _flyte_options(values: Mapping[str, Any], but: Sequence[str] = ()) -> Iterator[str]:
     """The options of `flyte run` that were given, other than those that select the server."""
     for option in launcher.run_options():
         if given(option.name) and option.name not in (*SERVER_OPTIONS, *but):
-            flag, value = max(option.opts, key=len), values[option.name]
-            for each in value if option.multiple else [value]:
-                yield from (flag,) if option.is_flag else (flag, str(each))
+            yield from _words(option, values[option.name])
 
 
 def _relative(arguments: Sequence[str]) -> list[str]:
@@ -246,9 +304,19 @@ def _end_local(session: Session, result: launcher.RanLocally | launcher.Failed) 
         message = f"{type(result.error).__name__}: {result.error}"  # The SDK has logged the traceback.
         echo(f"\nThe local run failed: {message}")
         session.finish({"phase": "failed", "outputs": None, "error": message}, success=False)
-    outputs = json.loads(msgspec.json.encode(result.outputs, enc_hook=_plain))
+    outputs = {name: _as_json(value, result.literals.get(name)) for name, value in result.outputs.items()}
     echo("\n".join(ending.data_lines("Outputs", {"values": outputs, "problem": ""})))
     session.finish({"phase": "succeeded", "outputs": outputs, "error": None}, success=True)
+
+
+def _as_json(value: Any, literal: Any) -> Any:
+    """As a server reports the output, if there is a literal with a JSON form."""
+    from wingbeat.resources.literal_json import to_json
+
+    if literal is not None:
+        with contextlib.suppress(ValueError):
+            return to_json(literal)
+    return json.loads(msgspec.json.encode(value, enc_hook=_plain))
 
 
 def _plain(value: Any) -> Any:

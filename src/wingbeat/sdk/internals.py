@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from . import launcher, links, optimizations, queues, resident, unpickling
+from . import json_inputs, launcher, links, local_runs, optimizations, queues, requirements, resident, unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
 from .client.internals import LOGIN
 from .masking import NEEDS as MASKING_NEEDS
@@ -104,6 +104,9 @@ FEATURES = {
         "`flyte.init_passthrough()` cannot reach the server",
     ),
     "wingbeat run": Feature(launcher.NEEDS, "the command refuses to submit; `flyte run` and `wingbeat watch` work"),
+    "requirements of a run": Feature(requirements.NEEDS, "`wingbeat run` does not warn about what the server lacks"),
+    "JSON inputs": Feature(json_inputs.NEEDS, 'in `wingbeat run`, the text "false" may become True in a dataclass'),
+    "local runs": Feature(local_runs.NEEDS, "`sys.exit` hangs `wingbeat run --local`, and its JSON differs"),
     "wingbeat dev": Feature(resident.NEEDS, "the command refuses to start; `wingbeat run --recover` works"),
     "single sign-on in wingbeat commands": Feature(LOGIN, "`wingbeat` commands need an API key"),
     links.FEATURE: Feature(links.NEEDS, "links such as `run.url` in tasks and apps have the server's internal address"),

@@ -13,6 +13,9 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from . import json_inputs, local_runs, requirements
+from .needs import unmet
+
 T = TypeVar("T")
 R = TypeVar("R")
 IMAGE_TASK = "build-image"
@@ -43,6 +46,8 @@ class Submitted(NamedTuple):
 
 class RanLocally(NamedTuple):
     outputs: dict[str, Any]
+    literals: Mapping[str, Any] = {}
+    """The same outputs as a server stores them, if the SDK allows that."""
 
 
 class Failed(NamedTuple):
@@ -84,7 +89,8 @@ class Launcher:
 
     `follow_build` is called in another thread, and returns when the build ends. `warn` gets the SDK's warnings.
     The key in `key_file` replaces the login of the SDK's configuration. `review`, which has REVIEW_NEEDS, is called in
-    another thread before the run with `labels` is created. If it returns False, the draft is the result."""
+    another thread before the run with `labels` is created. If it returns False, the draft is the result. `check`
+    is called in another thread before anything is built for a run on a server."""
 
     def __init__(
         self,
@@ -93,7 +99,9 @@ class Launcher:
         warn: Callable[[str], None],
         key_file: str = "",
         review: Callable[[Draft], bool] | None = None,
+        check: Callable[[requirements.Declarations], None] | None = None,
     ) -> None:
+        self._check = check
         self._review = review
         self._bundle: tuple[Path | None, Sequence[Path]] = (None, ())
         self._inputs: Sequence[Any] = ()
@@ -135,6 +143,8 @@ class Launcher:
             (_Runner, "_run_local", self._watched(_Runner._run_local, local=True)),
             (status, "_emit", lambda level, message: self._warn(message) if level == "warn" else None),
         ]
+        if not unmet(json_inputs.NEEDS):
+            patches += json_inputs.patches()
         if self._key_file:
             patches.append((Config, "with_params", self._with_key(Config.with_params)))
         if self._review:
@@ -156,7 +166,7 @@ class Launcher:
         async def create_run(client: Any, request: Any, **options: Any) -> Any:
             if self._claimed and all(label in request.run_spec.labels.values for label in self._labels):
                 draft = Draft(request, *self._bundle, self._inputs)
-                if not await _in_thread(review, draft):
+                if not await in_thread(review, draft):
                     self._result = draft
                     raise _Finished
             return await create(client, request, **options)
@@ -179,14 +189,21 @@ class Launcher:
             if self._claimed or self._loading:
                 run = await start(runner, task, *args, **inputs)
                 if getattr(task, "name", "") == IMAGE_TASK:
-                    await _in_thread(self._follow_build, _submitted(run))
+                    await in_thread(self._follow_build, _submitted(run))
                 return run
             self._claimed = True
             self._inputs = (*args, *inputs.values())
             runner._labels = {**(runner._labels or {}), **self._labels} or None
             try:
-                run = await start(runner, task, *args, **inputs)
-                self._result = RanLocally((await run.outputs.aio()).named_outputs) if local else _submitted(run)
+                if local:
+                    local_run = _prepare_local_run(task)
+                    run = await start(runner, task, *args, **inputs)
+                    self._result = RanLocally((await run.outputs.aio()).named_outputs, local_run.literals)
+                else:
+                    if self._check and not unmet(requirements.NEEDS):
+                        await in_thread(self._check, requirements.declarations(task))
+                    run = await start(runner, task, *args, **inputs)
+                    self._result = _submitted(run)
             except Exception as error:
                 self._result = Failed(error, local)
                 if not self._unwind:
@@ -198,12 +215,20 @@ class Launcher:
         return watched
 
 
+def _prepare_local_run(task: Any) -> local_runs.LocalRun:
+    local_run = local_runs.LocalRun(task)
+    if not unmet(local_runs.NEEDS):
+        for patch in local_run.patches():
+            setattr(*patch)
+    return local_run
+
+
 def _submitted(run: Any) -> Submitted:
     id = run.pb2.action.id.run
     return Submitted(id.project, id.domain, id.name, run.url, run.get_debug_url)
 
 
-async def _in_thread(function: Callable[[T], R], argument: T) -> R:
+async def in_thread(function: Callable[[T], R], argument: T) -> R:
     """A daemon thread, unlike those of `asyncio.to_thread`, does not keep the process alive after Ctrl-C."""
     done: Future[R] = Future()
 

@@ -18,9 +18,17 @@ from wingbeat.cli.dev_loop.process import EXIT_SECONDS, Began, Bundled, Ended, F
 from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Connection, Run
-from wingbeat.cli.following.session import Session
 from wingbeat.cli.recovery import recovery_labels
-from wingbeat.cli.run import connect, launch, not_started, own_arguments, plan_printer, started_run
+from wingbeat.cli.run import (
+    RunSession,
+    connect,
+    launch,
+    not_started,
+    own_arguments,
+    plan_printer,
+    require_runner,
+    started_run,
+)
 from wingbeat.cli.server import NotFound
 from wingbeat.cli.terminal import echo
 from wingbeat.sdk import launcher, resident
@@ -46,7 +54,7 @@ class Workflow(NamedTuple):
         return absolute(self.arguments[0])
 
 
-class RoundSession(Session):
+class RoundSession(RunSession):
     """Submits and follows one run, which recovers the run `source` unless that is empty.
 
     With `early`, it takes a head start, and waits for `Order.START` before it reads the user's file. Until then it
@@ -101,7 +109,7 @@ class RoundSession(Session):
         if not isinstance(result, launcher.Submitted):
             raise CliError("no run was started", command("wingbeat", "run", arguments[0], "--help"), EXIT_USAGE)
         if printer and printer.problem:
-            echo(f"Warning: the run has started without a plan: {printer.problem}", err=True)
+            self.warn(f"the run has started without a plan: {printer.problem}")
         run, own = started_run(connection, result, values), own_arguments(connection, values, arguments)
         plan = printer.plan if printer else None
         outcome = self.follow(run, own=own, link=result.debug_url if values["debug"] else None, plan=plan)
@@ -119,6 +127,7 @@ class RoundSession(Session):
         else:
             self._report(Began())
             self._connection = connect(values)
+            require_runner(self._connection, values)
             if self._is_source_gone() and self._source != values["recover"]:  # A mistyped --recover is an error.
                 echo(safe(f"Run {self._source} is not in this server, project and domain, so nothing is recovered."))
                 self._source = ""

@@ -24,6 +24,8 @@ def details(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> list[list[st
     outputs = outcome.get("masked_outputs") or outcome["outputs"]
     paragraphs = [list(data_lines("Outputs", outputs))] if outputs else []
     paragraphs += failures(run, outcome)
+    if caps := outcome.get("caps"):
+        paragraphs.append([f"Resource requests were capped at {caps}."])
     if line := _continuation(run, outcome, own):
         advice = "Fix the code, and continue with" if outcome["failures"] else "Continue with"
         advice += f" (replace {MASK} by the secret):" if outcome.get("secret_options") and MASK in line else ":"
@@ -52,6 +54,7 @@ def as_json(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> dict[str, An
         "error": outcome["failures"][0]["error"] if outcome["failures"] else outcome["reason"] or None,
         "failures": [{**each, "inputs": each["inputs"]["values"]} for each in outcome["failures"]],
         "continue": _continuation(run, outcome, own) or None,
+        "caps": outcome.get("caps"),
         "warnings": list(dict.fromkeys(warnings)),
         "recovery": recovery if recovery["source"] else None,
     }
