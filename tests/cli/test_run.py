@@ -95,7 +95,7 @@ def test_a_failure_ends_with_its_task_inputs_traceback_and_the_command_to_contin
 
     assert re.search(r"\nbroken +followed.total +failed .* KeyError: 'Paris'\n", project.shell("wingbeat runs").out)
     with Terminal(["wingbeat", "runs", "--search=broken"], project.env, project.programs, columns=68) as terminal:
-        assert terminal.wait() == 0 and re.search(r"(?m)^broken .* Key\S*( \S*)?…$", terminal.text), terminal.text
+        assert terminal.wait() == 0 and re.search(r"(?m)^broken .*\n  KeyError: 'Paris'$", terminal.text), terminal.text
     failed = json.loads(project.shell("wingbeat runs --phase failed --search broken -o json").out)
     assert [each["run"] for each in failed] == ["broken"]
 
