@@ -148,6 +148,11 @@ REACHED = {
         "pandas.DataFrame({'x': [200]}).query(pathlib.Path('filter.txt').read_text())",
         {"filter.txt": "x > @RATE"},
     ),
+    "a query in an input": (
+        f"{RATE}import pandas",
+        "pandas.DataFrame({'x': [200]}).query('x > @' + name[5:].upper())",
+        {},
+    ),
     "a command of a group": (
         f"{GROUP}@cli.group()\ndef tax(): ...\n@tax.command()\ndef vat(): return 111",
         "cli(['tax', 'vat'], standalone_mode=False)",
@@ -209,6 +214,23 @@ def check(tmp_path, monkeypatch):
 @pytest.mark.parametrize("way", REACHED)
 def test_an_edit_that_changes_a_result_is_found(check, way):
     check(*REACHED[way])
+
+
+@pytest.mark.parametrize(
+    ("library", "rates", "value", "is_affected"),
+    [
+        ("duckdb", "pandas.DataFrame({'x': [111]})", "duckdb.sql(open('q.sql').read())", True),
+        ("duckdb", "pandas.DataFrame({'x': [111]})", "duckdb.connect().execute(f'from {name}')", True),
+        ("duckdb", "111", "duckdb.sql(name)", False),
+        ("sqlite3", "pandas.DataFrame({'x': [111]})", "sqlite3.connect('db').execute(name)", False),
+        ("statsmodels.formula.api", "111", "statsmodels.formula.api.ols(name, SEEN)", True),
+        ("torch", "111", "torch.nn.ReLU().eval()", False),
+    ],
+)
+def test_a_text_from_elsewhere_can_name_the_variables_that_its_library_looks_up(library, rates, value, is_affected):
+    top = f"import pandas, {library}\nrates = {rates}\n@env.task\ndef other(): return rates"
+    files = {"pipe.py": PIPE.format(top=top, value=value), "q.sql": "select x from rates"}
+    assert bool(edits(files, "111", "222").tasks["pipe", "first"].verdicts[-1].code) is is_affected
 
 
 @pytest.mark.usefixtures("starts_processes")

@@ -330,7 +330,7 @@ class Graph:
     def _quoted(self, statement: Statement, uses: Uses) -> list[Node]:
         """What its strings may name."""
         binders, words, named = statement.module.binders, uses.words, []
-        if uses.evaluates:
+        if not uses.evaluates.isdisjoint(known.EVALUATING["pandas"]):
             words = words | {(name,): 2 for name in self.program.query_variables}
         for chain, strength in words.items():
             if len(chain) > 1 and chain[0] in self._modules.named:
@@ -340,7 +340,37 @@ class Graph:
                 for each, _ in found.values:
                     if strength >= _NEEDED_STRENGTH.get(type(each.node), 0):
                         named += [each, *found.imports]
-        return [node for each in named for node in (self._called[each], self.entries[each.module])]
+        edges = [node for each in named for node in (self._called[each], self.entries[each.module])]
+        return edges + self._evaluated(statement.module, uses.evaluates) if uses.evaluates else edges
+
+    def _evaluated(self, module: Module, functions: set[str]) -> list[Node]:
+        """What a text from a file or an input may name, if it is passed to these functions."""
+
+        def is_from(table: dict[str, frozenset[str]]) -> bool:
+            return any(name in self._libraries and not functions.isdisjoint(table[name]) for name in table)
+
+        if is_from(known.EVALUATING):
+            return [self._variables(module, only_objects=False)]
+        return [self._variables(module, only_objects=True)] if is_from(known.FINDING_TABLES) else []
+
+    @cached_property
+    def _libraries(self) -> set[str]:
+        """The top-level names of all that the bundle imports."""
+        imports = (each for one in self.program.statements for each in (*one.imports, *one.syntax.nested_imports))
+        return {name for each in imports for name in each.loads[:1]}
+
+    def _variables(self, module: Module, *, only_objects: bool) -> Node:
+        """Its globals, also imported ones, other than functions, classes and environments. Objects are no literals."""
+        node = self._node(Kind.GROUP, "variables", (module.path, only_objects))
+        if node not in self.edges:
+            edges = self.edges[node] = []
+            for found in (self._modules.find(module, (name,)) for name in module.binders):
+                for each, _ in found.values:
+                    if isinstance(each.node, DEFINITIONS) or each in self.program.declarations.environments:
+                        continue
+                    if not only_objects or any(isinstance(part, ast.Call | ast.Name) for part in _value_of(each)):
+                        edges += [self.code[each], *(self.code[one] for one in found.imports)]
+        return node
 
     def _namespace(self, place: Place) -> Node:
         """A module as a value: any of its attributes can be looked up."""
@@ -401,3 +431,8 @@ class Graph:
         inner = [(mention, found) for mention, found in self.program.mentions[task] if mention.depth > 1]
         nodes = [node for mention, found in inner for node in self._of_name(found, mention.use in _CALLING)[0]]
         return nodes + [each for each in self.edges[self.code[task]] if each.kind is not Kind.CALL]
+
+
+def _value_of(statement: Statement) -> Iterator[ast.AST]:
+    """The nodes of what an assignment assigns, or all of another statement."""
+    return ast.walk(getattr(statement.node, "value", None) or statement.node)

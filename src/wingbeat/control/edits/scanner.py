@@ -205,8 +205,10 @@ class Scanner:
             scope.into.writes = meaning.external or word
         elif not is_bundled and access.reads_computed_path(node, word, meaning.external, self._statement.node):
             scope.into.locations.add(COMPUTED)
-        if word in ("query", "eval") and not (node.args and isinstance(node.args[0], ast.Constant)):
-            scope.into.evaluates = True
+        if word in known.TAKING_CODE and not is_bundled:
+            text = next(iter([*node.args, *(each.value for each in node.keywords)]), None)
+            if text is not None and not isinstance(text, ast.Constant):
+                scope.into.evaluates.add(word)
         if use is Use.DECORATES:
             self._all([function], scope, Use.MAKES_DECORATOR)
         else:

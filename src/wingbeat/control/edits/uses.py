@@ -74,8 +74,8 @@ class Uses:
     """A function or method with which it seems to change files or databases."""
     locations: set[str] = field(default_factory=set)
     """Those of an `Access` that no name or string shows."""
-    evaluates: bool = False
-    """Whether it has pandas evaluate a text from elsewhere, which can name its module's variables."""
+    evaluates: set[str] = field(default_factory=set)
+    """The functions of `TAKING_CODE` to which it passes a text that is not written out."""
     acts: bool = False
     """Whether its own syntax may change other objects when the statement runs. Its mentions may do so too."""
     acts_later: bool = False

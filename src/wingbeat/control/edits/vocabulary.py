@@ -199,6 +199,18 @@ _REACHES = {
     """),
     Reach.LIBRARY: Names("logging.config"),
 }
+EVALUATING = {
+    "pandas": frozenset({"eval", "query"}),
+    "numexpr": frozenset({"evaluate"}),
+    **dict.fromkeys(
+        ("formulaic", "patsy", "statsmodels"),
+        frozenset({"dmatrices", "dmatrix", "from_formula", "glm", "logit", "mixedlm", "model_matrix", "ols", "wls"}),
+    ),
+}
+"""By library: the functions and methods whose first argument is a text that can name their caller's variables."""
+FINDING_TABLES = dict.fromkeys(("duckdb", "polars"), frozenset({"execute", "executemany", "query", "sql", "table"}))
+"""The same, where those variables are frames or arrays."""
+TAKING_CODE = frozenset[str]().union(*EVALUATING.values(), *FINDING_TABLES.values())
 _GATEWAYS = frozenset({"builtins", "gc", "inspect", "sys"})
 """Modules that can reach any code when they are passed around, as in `getattr(sys, name)`."""
 REFLECTION = frozenset({"__builtins__", "__globals__", "__subclasses__", "f_back", "f_globals", "f_locals"})
