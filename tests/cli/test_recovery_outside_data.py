@@ -47,7 +47,7 @@ def test_an_edited_parent_keeps_its_branches_and_gets_a_warning_only_if_it_write
     done = main(f"{body} + 1")
     assert (done["recovery"]["ran"], done["warnings"], done["plan"]["warnings"]) == ([], [], [])
     (warning,) = main(f"table().write_text('5'); {body}", "--dry-run")["warnings"]
-    assert "`main` uses `write_text`" in warning and "`total`" in warning
+    assert "`main` can reach `write_text`" in warning and "`total`" in warning
 
 
 def test_an_edited_file_that_an_input_names_is_a_warning(main, tmp_path_factory):
@@ -90,6 +90,15 @@ def test_the_advice_for_a_nested_writer_gives_the_result_of_a_fresh_run(main):
     assert main(body, f"--rerun double {warning.partition('If so, add ')[2]}")["outputs"] == fresh["outputs"]
 
 
+def test_the_advice_for_a_writer_that_also_returns_a_file_gives_the_result_of_a_fresh_run(main):
+    fresh = main(body := "await seed(); await double(); return await total()")
+    plan = main(body, "--dry-run --rerun double")
+    assert "what `double` may have written" in plan["notes"][-1]
+    advice = next(each for each in plan["warnings"] if "If so, add " in each).partition("If so, add ")[2]
+    assert main(body, "--rerun double")["outputs"] != fresh["outputs"]
+    assert main(body, advice)["outputs"] == fresh["outputs"]
+
+
 def test_a_caught_failure_is_a_warning_and_an_unanswered_question_is_asked_again(main):
     main(body := "return await tolerant() + await review()")
     done = main(body)
@@ -101,4 +110,4 @@ def test_the_plan_names_a_reused_random_name_and_a_possible_cache_hit(main):
     main(body := "await put(flyte.io.Dir(path=await new_folder())); return await cached()")
     plan = main(body, "--dry-run --rerun put")
     assert plan["warnings"][0].endswith("--rerun new_folder")
-    assert plan["notes"] == ["`cached` may get a cache hit instead; to prevent that, add --rerun cached"]
+    assert plan["notes"][0] == "`cached` may get a cache hit instead; to prevent that, add --rerun cached"

@@ -55,6 +55,8 @@ def test_a_dry_run_creates_no_run_and_the_recovery_follows_its_plan(project, run
         "    To reuse anyway: --reuse extract",
         "  Run total: it follows `extract`, whose rerun may change data that it reads",
         "    To reuse anyway: --reuse total",
+        "  Note: what `extract` may have written to outside data is not rolled back. Undo appended rows or an advanced "
+        "watermark first",
     ]
     assert len(json.loads(project.shell("wingbeat runs --search rows -o json").out)) == 1
     done = run("--recover rows --name rows-again", call, edited)
@@ -145,6 +147,13 @@ def test_the_files_outside_a_bundle_are_those_that_its_code_names_directly_or_no
     assert outside_files(tmp_path / "flows", [tmp_path / "flows/pipe.py"]).keys() == used.keys()
 
 
+@pytest.mark.parametrize("name", ['f".env.{stage}"', '".env." + stage', '".env.%s" % stage', 'next(glob(".env.*"))'])
+def test_a_file_counts_if_the_code_has_a_part_of_its_name(tmp_path, name):
+    for path, text in {"pipe.py": f"open(ROOT / {name}); print(f'{{x}}.')", ".env.dev": "", "notes.txt": ""}.items():
+        (tmp_path / path).write_text(text)
+    assert list(outside_files(tmp_path, [tmp_path / "pipe.py"])) == [".env.dev"]
+
+
 def test_absolute_paths_and_editable_packages_count_outside_the_project(tmp_path, monkeypatch):
     used = ["data/a.csv", "more/b.csv", "other/acme/__init__.py", "other/acme/rates.py"]
     source = f"from acme import rates\nimport re, pandas\nopen('{tmp_path}/data/a.csv')\nP('{tmp_path}/more', 'b.csv')"
@@ -170,3 +179,27 @@ def test_an_upgrade_is_a_new_package_and_a_link_from_another_environment_is_not(
     assert installed_since(python, since) == []
     install("server", "tabulate==0.9.0")
     assert installed_since(python, since) == ["tabulate-0.9.0"]
+
+
+def test_the_plan_warns_that_a_warm_worker_keeps_a_changed_secret(project, run):
+    source = """
+import os, flyte
+warm = flyte.TaskEnvironment("warm", secrets="ROTATED", reusable=flyte.ReusePolicy(replicas=1, idle_ttl=30))
+env = flyte.TaskEnvironment("cold", depends_on=[warm])
+
+@warm.task
+async def query() -> int:
+    return len(os.environ["ROTATED"])
+
+@env.task
+async def main() -> int:
+    return await query()
+"""
+    flyte = f"flyte --config {project.data}/flyte.yaml"
+    assert project.shell(f"{flyte} create secret ROTATED --value old").code == 0
+    assert run("--name rotated", "main", source)["outputs"] == {"o0": 3}
+    assert run("--recover rotated --dry-run", "main", source)["warnings"] == []
+    for verb in ("delete secret ROTATED", "create secret ROTATED --value newer"):
+        assert project.shell(f"{flyte} {verb}").code == 0
+    (warning,) = run("--recover rotated --dry-run", "main", source)["warnings"]
+    assert "'ROTATED' changed" in warning and "`query`" in warning

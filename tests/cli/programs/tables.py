@@ -60,6 +60,12 @@ async def export() -> flyte.io.File:
 
 
 @env.task
+async def seed() -> flyte.io.File:
+    table().write_text("100")
+    return await flyte.io.File.from_local(table())
+
+
+@env.task
 async def greet() -> None:
     print("hello")
 

@@ -15,7 +15,6 @@ from wingbeat.resources import ActionRecord
 
 _TEXTS = (SimpleType.STRING, SimpleType.STRUCT)
 _LISTED = 8
-_ADVISED = 3
 
 
 @dataclass
@@ -75,8 +74,20 @@ def unchecked_data(kept: list[OutsideUse]) -> list[str]:
     ]
 
 
+def not_rolled_back(repeated: list[OutsideUse]) -> list[str]:
+    """The note on calls that run again, and may find what they wrote before, if there are any."""
+    writers = (each for each in repeated if each.writes and not each.returns_data)
+    names = [each.call.name for each in writers if set(each.locations) - {CLOCK, RUN_NAME}]
+    if not names:
+        return []
+    return [
+        f"what {quoted(names)} may have written to outside data is not rolled back. Undo appended rows or an advanced "
+        "watermark first"
+    ]
+
+
 def rerun_option(names: Collection[str]) -> str:
-    return " ".join(f"--rerun {shlex.quote(name)}" for name in names) if len(names) <= _ADVISED else "--rerun TASK"
+    return " ".join(f"--rerun {shlex.quote(name)}" for name in names) if len(names) <= _LISTED else "--rerun TASK"
 
 
 def quoted(names: Collection[str]) -> str:

@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
+from flyteidl2.task.task_definition_pb2 import TaskSpec
+
 from wingbeat.control.data.code import code_of
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.edits.verdicts import Access
@@ -18,6 +20,7 @@ from wingbeat.control.workflow.outside_data import (
     OutsideUse,
     listed,
     named_after_run,
+    not_rolled_back,
     quoted,
     rerun_option,
     unchecked_data,
@@ -26,6 +29,7 @@ from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.recovery_plan import Receipt, plan_of, with_reuse_of_unchanged
 from wingbeat.control.workflow.reruns import Ends, end_of, time_of
 from wingbeat.control.workflow.reuse_rules import Decision, Repetition, outputs_of
+from wingbeat.control.workflow.secret_versions import secrets_of
 from wingbeat.control.workflow.staleness import origin_of
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.pacing import paced
@@ -134,11 +138,11 @@ class Planner:
         roots = [await self._records.get(run.action(ROOT_ACTION)) for run in chain]
         await self._visit(_Parent(_Call(roots, roots[0]), spec, _Order(), _Order()))
         kept = [await self._outside_use(parent, call, with_calls=False) for parent, call in self._kept.values()]
-        readers = {f"`{each.call.name}`" for each in kept if each.locations}
+        readers = {each.call.name for each in kept if each.locations}
         for name, followers in self._reused_after.items():
             (self._warnings if readers.isdisjoint(followers) else self._outside_warnings).append(
-                f"`{name}` runs first, so the reuse of {listed(list(followers))} depends on equal inputs. If a task "
-                f"reads other data that `{name}` writes, add --rerun TASK"
+                f"`{name}` runs first, so the reuse of {quoted(followers)} depends on equal inputs. If a task "
+                f"reads other data that `{name}` writes, add {rerun_option(followers)}"
             )
         unseen = [
             *await self._edited(outside_files),
@@ -155,7 +159,7 @@ class Planner:
             source=chain[0].run,
             reusable=tuple(Calls(name, count) for name, count in self._reusable.items()),
             run=tuple(PlannedCalls(name, count, reason, option) for (name, reason, option), count in self._run.items()),
-            notes=(*await self._notes(roots[0], spec), *unchecked_data(kept)),
+            notes=(*await self._notes(roots[0], spec), *unchecked_data(kept), *await self._leftovers()),
             warnings=tuple(dict.fromkeys([*unseen, *self._warnings])),
             receipt=Receipt.of(expected, list(dict.fromkeys(unseen))).encode(),
         )
@@ -196,7 +200,7 @@ class Planner:
         """A changed parent may prepare other data for its calls. Most do not, so those calls are still reused."""
         if (access := await self._recovery.staleness.access(task, parent.spec)) and access.own.write:
             self._outside_warnings.append(
-                f"`{task.name}` uses `{access.own.write}`, and its code or inputs changed. If a reused task "
+                f"`{task.name}` can reach `{access.own.write}`, and that code or its inputs changed. If a reused task "
                 f"({quoted(parent.reused)}) reads what it writes, add {rerun_option(parent.reused)}"
             )
 
@@ -205,7 +209,7 @@ class Planner:
         if not (writers := [each for each in kept if each.writes or each.returns_name]):
             return []
         creators: dict[str, None] = {}
-        changers = []
+        changers, later = [], []
         for name, (parent, call, runs) in self._later.items():
             use = await self._outside_use(parent, call, with_calls=not runs)
             earlier = (each for each in writers if end_of(each.call) <= time_of(call.origin))
@@ -215,6 +219,7 @@ class Planner:
             if before:
                 creators.update(dict.fromkeys(before))
                 changers.append(f"a later `{name}`" if name in before else f"`{name}`")
+                later.append(name)
         if access := await self._recovery.staleness.access(old_root, spec):
             use = OutsideUse(old_root, bool(access.own.write), access.own.locations)
             if before := [each.call.name for each in writers if use.may_overwrite(each)]:
@@ -222,10 +227,17 @@ class Planner:
                 changers.append(f"`{old_root.name}`")
         if not changers:
             return []
+        # Later calls are reused after a rerun that returns the same files, so the advice must name them too.
+        returns_data = any(each.returns_data for each in writers if each.call.name in creators)
+        advised = creators | dict.fromkeys(later if returns_data else ())
         return [
             f"{listed(changers)} may have changed or deleted outside data from {quoted(creators)}, which a recovery "
-            f"does not restore. If so, add {rerun_option(creators)}"
+            f"does not restore. If so, add {rerun_option(advised)}"
         ]
+
+    async def _leftovers(self) -> list[str]:
+        repeated = ((parent, call) for parent, call, runs in self._later.values() if runs)
+        return not_rolled_back([await self._outside_use(parent, call, with_calls=False) for parent, call in repeated])
 
     async def _outside_use(self, parent: _Parent, call: _Call, *, with_calls: bool) -> OutsideUse:
         old, staleness = call.origin, self._recovery.staleness
@@ -253,6 +265,7 @@ class Planner:
         rerun = Rerun.REPEAT if success else Rerun.RETRY
         if old.action_type == ActionType.TASK and parent.depth < DEPTH:
             spec = await recovery.staleness.next_spec(old, parent.spec)
+            await self._check_workers(call, spec)
             writers, reruns = _Order(await self._writer(parent, call)), _Order(parent.reruns.before(call))
             await self._visit(_Parent(call, spec, writers, reruns, parent, parent.depth + 1))
             writer = writers.first
@@ -267,6 +280,16 @@ class Planner:
             parent.changed.add(call, old.name)
         parent.reruns.add(call, old.name)
 
+    async def _check_workers(self, call: _Call, spec: bytes) -> None:
+        """A reusable worker reads its secrets when it starts, and may outlive the run."""
+        if not secrets_of(spec) or not TaskSpec.FromString(spec).task_template.HasField("reuse_policy"):
+            return
+        if reason := await self._recovery.staleness.changed_secret(self._root, call.origin.id.run_id, spec):
+            self._outside_warnings.append(
+                f"{reason}, but a worker of `{call.old.name}` that is still running keeps the old value. Wait for its "
+                "idle_ttl first"
+            )
+
     async def _will_reuse(self, parent: _Parent, call: _Call, decision: Decision) -> None:
         name = call.old.name
         self._reusable[name] += 1
@@ -279,7 +302,7 @@ class Planner:
                 self._kept.setdefault(each.old.name, (caller, each))
                 parent.reused.setdefault(each.old.name, call)
             if earlier not in ("", name):
-                self._reused_after.setdefault(earlier, {})[f"`{each.old.name}`"] = None
+                self._reused_after.setdefault(earlier, {})[each.old.name] = None
         if self._oldest is None or call.origin.created_at < self._oldest.created_at:
             self._oldest = call.origin
 

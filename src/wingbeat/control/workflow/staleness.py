@@ -247,10 +247,10 @@ class Staleness:
             return Verdict.of_all("the module search path changed")
         if ignoring == Ignoring.ENVIRONMENT:
             return verdict
-        reason = changed_variable(old, new) or await self._changed_secret(root, origin.run_id, old_spec)
+        reason = changed_variable(old, new) or await self.changed_secret(root, origin.run_id, old_spec)
         return Verdict.of_all(reason) if reason else verdict
 
-    async def _changed_secret(self, root: ActionRecord, earlier: RunId, spec: bytes) -> str:
+    async def changed_secret(self, root: ActionRecord, earlier: RunId, spec: bytes) -> str:
         if self._secrets is None or plan_of(root.run_spec).reuses_unchanged:
             return ""
         return await self._secrets.changed(_identity(root), earlier, spec)
@@ -356,7 +356,7 @@ class Staleness:
             reason := await self.of_task(root, origin_of(record), spec, below, pickled=False)
         ):
             return reason
-        if reason := await self._changed_secret(new, origin_of(record).run_id, spec):
+        if reason := await self.changed_secret(new, origin_of(record).run_id, spec):
             return reason
         if record.task and is_deployed_separately(spec, callers_spec):
             return await self._of_deployed(new, record.task, spec, caller)

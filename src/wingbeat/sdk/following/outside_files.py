@@ -27,6 +27,10 @@ _NOT_THE_PROJECTS = frozenset({"pyvenv.cfg", "conda-meta", "secrets.key"})
 _GENERATED = ("__pycache__", "node_modules", "site-packages")
 _IMPORT = re.compile(r"\bfrom [\w.]+ import \([^)]{0,5000}|\bfrom [\w.]+ import .*|\bimport .*")
 _NAME_IN_STRING = re.compile(r"(?<![\w.-])[\w.-]+(?=[\"':/])|(?<=-m )[\w.]+")
+_PART_OF_NAME = re.compile(
+    r"(?<=[\"'/])([\w.-]{3,100})(?:[{*]|%[sd]|[\"'] *\+)|(?:[}*]|%[sd]|\+ *[\"'])([\w-]{0,100}\.\w{2,10})[\"']"
+)
+"""The start or the end of a file's name that is completed by a variable or a wildcard."""
 _PACKAGE = re.compile(r"^[ \t]*(?:from|import) (\w+)", re.MULTILINE)
 _ABSOLUTE_PATH = re.compile(r"(?<=[\"'])~?/(?!dev/|proc/|sys/)[^\"'\n\0{*]{2,500}")
 
@@ -46,7 +50,8 @@ def outside_files(root: Path, bundled: Collection[Path], inputs: Iterable[object
     found = set(islice(_named_by(inputs), SCANNED_FILES)) - inside
     pending = [*inside, *found]
     while pending:
-        named = {path for name in _mentions(pending.pop()) for path in by_name.pop(name, ())}
+        text = _source_of(pending.pop())
+        named = {path for name in (*_mentions(text), *_completions(text, by_name)) for path in by_name.pop(name, ())}
         pending += named - found
         found |= named
     ages = []
@@ -131,7 +136,13 @@ def _source_of(path: Path) -> str:
     return ""
 
 
-def _mentions(path: Path) -> set[str]:
-    text = _source_of(path)
+def _completions(text: str, names: Collection[str]) -> list[str]:
+    """The names that fit a partly written one, such as `f".env.{stage}"` or `"*.sql"`."""
+    parts = _PART_OF_NAME.findall(text)
+    starts, ends = (tuple({part for part in each if part}) for each in zip(("", ""), *parts, strict=True))
+    return [name for name in names if "." in name and (name.startswith(starts) or name.endswith(ends))] if parts else []
+
+
+def _mentions(text: str) -> set[str]:
     names = _IMPORT.findall(text) + _NAME_IN_STRING.findall(text)
     return {*names, *re.findall(r"\w+", " ".join(names))}
