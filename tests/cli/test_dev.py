@@ -183,12 +183,26 @@ def test_manual_rounds_wait_for_a_key_and_keep_the_answer_of_a_condition(server,
         server.flyte("signal", "condition", name, action, "true")
         assert desk.result() == (20, ["scale"])
         assert "Waiting for a key." in terminal.text
+        terminal.until(lambda text: "knobs.py changed. Press r" in text)
         terminal.type("r")
         assert desk.result() == (30, ["scale"]) and "Round 2: again" in terminal.text
         terminal.type("r")
         assert desk.result() == (30, ["scale"])
         terminal.process.terminate()
         assert terminal.wait() == 143 and is_restored(terminal)
+
+
+def test_code_that_hangs_at_import_is_reported(server, desk):
+    gate = desk.folder.parent / "gate"
+    (desk.folder / "knobs.py").write_text(
+        f"import os, time\nwhile not os.path.exists({str(gate)!r}):\n    time.sleep(0.1)\n{KNOBS}"
+    )
+    with desk.terminal(server) as terminal:
+        desk.shows("Still loading and submitting")
+        gate.touch()
+        assert desk.result() == (20, ["load", "scale"])
+        terminal.type("q")
+        assert terminal.wait() == 0
 
 
 def test_results_outlast_many_failed_rounds_and_a_killed_loop_leaves_no_process(server, desk):

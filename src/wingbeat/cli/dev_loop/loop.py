@@ -25,6 +25,7 @@ SETTLE_SECONDS = 0.3
 """For an editor to fill a file that it has emptied or moved away, and for our own output to reach a log file."""
 INSTALL_SECONDS = 1.0
 """An installer has finished when the packages have not changed for this long."""
+SLOW_LOAD_SECONDS = 15.0
 SHOWN_FILES = 3
 _SHOW_CURSOR = b"\x1b[?25h"
 
@@ -106,6 +107,7 @@ class DevLoop:
     def _attend(self, process: RoundProcess, *, is_replaceable: bool) -> Ended | None:
         """Until the round ends. None if it gave up its head start."""
         is_following = has_announced = False
+        slow_at = time.monotonic() + SLOW_LOAD_SECONDS
         while True:
             match process.receive():
                 case Began():
@@ -133,6 +135,9 @@ class DevLoop:
                             process.send(Order.ABORT)
                     if is_following and not has_announced:
                         has_announced = self._announce_next_round(process)
+                    if not is_following and time.monotonic() > slow_at:
+                        slow_at = float("inf")
+                        echo("Still loading and submitting the code. Saves and keys wait for that; Ctrl-C quits.")
 
     def _announce_next_round(self, process: RoundProcess) -> bool:
         if self._trigger or (not self._manual and any(map(self._files.is_code, self._files.changed()))):
@@ -161,10 +166,14 @@ class DevLoop:
         if outputs:
             time.sleep(SETTLE_SECONDS)
             self._files.accept(outputs)
+        has_noticed = False
         while not self._trigger:
             self._wait(None, takes_keys=True)
             if not self._manual:
                 self._trigger = self._trigger or self._find_change(ended)
+            elif not (has_noticed or self._trigger) and (changed := self._files.changed()):
+                has_noticed = True
+                echo(style(safe(f"{_names(changed)} changed. Press r to run."), dim=True))
 
     def _find_change(self, ended: Ended) -> _Trigger | None:
         if self._surroundings.now() != self._surroundings:
