@@ -59,7 +59,7 @@ def test_up_in_the_background_is_ready_when_it_returns_and_says_where(cli: Cli) 
     assert readiness(info.endpoint) == (True, "")
     for said in (info.endpoint, cli.data, info.python, cli.data / "server.log"):
         assert str(said) in result.out
-    assert f"cd {cli.data}/example && flyte --config ../flyte.yaml run hello.py main --n 3" in result.out
+    assert f"cd {cli.data}/example && wingbeat run --data-dir .. hello.py main --n 3" in result.out
     assert f"wingbeat stop --data-dir {cli.data}" in result.out
     assert cli.data.stat().st_mode & 0o777 == 0o700
     for name in ("flyte.yaml", "server.json", "server.log", "port", "id"):
@@ -72,7 +72,7 @@ def test_what_is_printed_can_be_pasted_into_a_shell_that_does_not_find_the_progr
     first = said.partition("Run a first workflow:\n")[2].splitlines()[0]
     done = subprocess.run(first, shell=True, capture_output=True, text=True, env=cli.environment(**elsewhere))
     assert done.returncode == 0, done.stderr
-    run = re.search(r"Created Run: (\w+)", done.stdout)
+    run = re.search(r"Run (\w+) succeeded", done.stdout)
     assert run is not None
     for asked, answer in ((run[1], "attempt 1 started"), ("nothing", run[1])):
         told = cli("why", asked, **elsewhere)

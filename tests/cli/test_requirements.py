@@ -38,6 +38,15 @@ def main() -> str:
         raise ValueError("broken")
     return threads
 """
+KEYED = """
+import flyte
+
+env = flyte.TaskEnvironment("key", secrets="API_KEY")
+
+@env.task
+def main() -> int:
+    return 1
+"""
 LACKING = """
 import flyte
 
@@ -68,6 +77,15 @@ def laptop(tmp_path_factory, starts_processes) -> Iterator[Server]:
 
 def shell(server: Server, line: str):
     return server.run(*shlex.split(line), check=False)
+
+
+def test_each_command_after_a_missing_secret_works_in_a_folder_without_a_configuration(laptop):
+    (laptop.programs / "keyed.py").write_text(KEYED)
+    failed = shell(laptop, "wingbeat run --name keyed keyed.py main").text
+    printed = set(re.findall(r"flyte .*create secret .*", failed + shell(laptop, "wingbeat why keyed").text))
+    assert printed and all(line.startswith("flyte --config ") for line in printed), printed
+    assert shell(laptop, f"{max(printed, key=len)} --value abc").code == 0
+    assert shell(laptop, failed.partition("Fix the cause, and continue with:")[2].splitlines()[1]).code == 0
 
 
 def test_all_that_the_server_lacks_is_listed_before_an_image_is_built(laptop):

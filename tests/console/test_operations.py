@@ -53,7 +53,7 @@ def test_a_typo_in_the_project_or_domain_is_reported(page):
     expect(page.get_by_role("alert")).to_contain_text("project 'typo' not found")
     page.goto("/v2/domain/a;b/project/default/runs")
     expect(page.get_by_role("alert")).to_contain_text('no domain "a;b"')
-    expect(page.locator("pre")).to_contain_text(" run hello.py")
+    expect(page.locator("pre")).to_contain_text(" hello.py main")
 
 
 def test_launch_from_the_form_and_rerun_from_json(page):

@@ -55,7 +55,7 @@ def init(force: bool, **values: Any) -> None:
     explicit = ("--config", PROJECT_CONFIG) if SHADOWING_CONFIG.exists() else ()
     if explicit:
         echo(f"\nWarning: flyte reads ./{SHADOWING_CONFIG} first. Rename that file, or pass --config.", err=True)
-    echo(f"\nRun a task:\n  {command('flyte', *explicit, 'run', 'FILE.py', 'TASK')}")
+    echo(f"\nRun a task:\n  {command('wingbeat', 'run', *explicit, 'FILE.py', 'TASK')}")
 
 
 def _for_next_start(settings: Settings, folder: DataFolder) -> dict[str, Any]:

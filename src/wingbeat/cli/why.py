@@ -22,6 +22,7 @@ from wingbeat.cli.server import NotFound, Server, Unreachable
 from wingbeat.cli.terminal import echo, style
 from wingbeat.resources import ActionPhase
 from wingbeat.sdk.following.reuse import reuse_lines
+from wingbeat.sdk.following.source import with_server
 from wingbeat.sdk.following.tree import ROOT
 from wingbeat.server.console.story import Story
 from wingbeat.text import safe
@@ -52,6 +53,9 @@ def why(action: str, output: str, **values: Any) -> None:
         result = ending.as_json(run, outcome) if outcome else None
         echo(json.dumps({**msgspec.to_builtins(story), "result": result}, indent=2))
     else:
+        here = partial(with_server, flyte_command=run.flyte_command)
+        lines = tuple(msgspec.structs.replace(line, text=here(line.text)) for line in story.lines)
+        story = msgspec.structs.replace(story, why=here(story.why), lines=lines)
         echo(_text(story, [reuse_lines(run, below), *(ending.details(run, outcome) if outcome else ())]))
 
 

@@ -62,7 +62,11 @@ class Connection:
         """`words` are a command, its subcommand and their arguments."""
         scope = [word for name in ("project", "domain") for word in (f"--{name}", getattr(self, name))]
         words = (*words, *(() if self.server.has_flyte_scope else scope))
-        return f"{command('flyte', *self.server.client)} {shlex.join(words)}"
+        return f"{self.flyte_command} {shlex.join(words)}"
+
+    @property
+    def flyte_command(self) -> str:
+        return command("flyte", *self.server.client)
 
 
 class Run:
@@ -88,6 +92,10 @@ class Run:
 
     def flyte(self, *words: str) -> str:
         return self.connection.flyte(*words)
+
+    @property
+    def flyte_command(self) -> str:
+        return self.connection.flyte_command
 
     def missing(self) -> CliError:
         """The reason for a response of 404."""

@@ -9,10 +9,11 @@ from wingbeat.cli.following.connection import Run
 from wingbeat.cli.following.history import continuation
 from wingbeat.cli.terminal import style
 from wingbeat.sdk.following.ending import data_lines as data_lines
-from wingbeat.sdk.following.ending import failures
+from wingbeat.sdk.following.ending import failures, is_in_code
 from wingbeat.sdk.following.ending import headline as headline
 from wingbeat.sdk.following.ending import succeeded as succeeded
 from wingbeat.sdk.following.reuse import cache_warnings, fetch_recovery
+from wingbeat.sdk.following.source import with_server
 from wingbeat.sdk.secret_values import MASK
 
 if TYPE_CHECKING:
@@ -27,7 +28,9 @@ def details(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> list[list[st
     if caps := outcome.get("caps"):
         paragraphs.append([f"Resource requests were capped at {caps}."])
     if line := _continuation(run, outcome, own):
-        advice = "Fix the code, and continue with" if outcome["failures"] else "Continue with"
+        advice = "Continue with"
+        if outcome["failures"]:
+            advice = f"Fix the {'code' if any(map(is_in_code, outcome['failures'])) else 'cause'}, and continue with"
         advice += f" (replace {MASK} by the secret):" if outcome.get("secret_options") and MASK in line else ":"
         paragraphs.append([style(advice, bold=True), f"  {line}"])
     return [each for each in paragraphs if each]
@@ -41,6 +44,7 @@ def _continuation(run: Run, outcome: Outcome, own: Sequence[str]) -> str:
 
 def as_json(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> dict[str, Any]:
     outputs = outcome["outputs"]
+    error = outcome["failures"][0]["error"] if outcome["failures"] else outcome["reason"]
     recovery = fetch_recovery(run)
     warnings = [*outcome.get("warnings", ()), *recovery["warnings"], *cache_warnings(run)]
     return {
@@ -51,7 +55,7 @@ def as_json(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> dict[str, An
         "phase": outcome["phase"],
         "seconds": outcome["seconds"],
         "outputs": outputs["values"] if outputs and not outputs["problem"] else None,
-        "error": outcome["failures"][0]["error"] if outcome["failures"] else outcome["reason"] or None,
+        "error": with_server(error, run.flyte_command) or None,
         "failures": [{**each, "inputs": each["inputs"]["values"]} for each in outcome["failures"]],
         "continue": _continuation(run, outcome, own) or None,
         "caps": outcome.get("caps"),

@@ -63,14 +63,17 @@ class ScriptRun:
         return NotFound(f"run {self.name!r} not found")
 
     def flyte(self, *words: str) -> str:
-        server = ["--config", str(path)] if (path := get_init_config().source_config_path) else self._server_options()
         scope = ["--project", self._id.project, "--domain", self._id.domain]
-        return shlex.join([program("flyte"), *server, *words, *scope])
+        return f"{self.flyte_command} {shlex.join([*words, *scope])}"
 
-    def _server_options(self) -> list[str]:
-        """Without a given file, `flyte` finds the same one as the script. These options only pin its server."""
+    @property
+    def flyte_command(self) -> str:
+        """If the script has named no configuration, `flyte` finds the same one, and the options only pin its server."""
+        if path := get_init_config().source_config_path:
+            return shlex.join([program("flyte"), "--config", str(path)])
         session = self._routes.session
-        return ["--endpoint", session.endpoint, *["--insecure"] * bool(session.insecure)]
+        plain = ["--insecure"] if session.insecure else []
+        return shlex.join([program("flyte"), "--endpoint", session.endpoint, *plain])
 
 
 def show(run: Any, cancelled: threading.Event) -> bool:

@@ -44,7 +44,7 @@ class _Wait:
         if _is_shown(quiet, wait_for):
             cancelled = threading.Event()
             try:
-                quiet = await in_thread(functools.partial(contextvars.copy_context().run, self._show), cancelled)
+                quiet = await in_thread(lambda context: context.run(self._show, cancelled), contextvars.copy_context())
             except asyncio.CancelledError:
                 cancelled.set()
                 raise

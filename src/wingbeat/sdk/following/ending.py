@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from ..printing import style
 from ..terminal_text import safe
 from ..words import plural, span_words
-from .source import RunSource
+from .source import RunSource, with_server
 from .tree import words_for
 
 if TYPE_CHECKING:
@@ -41,7 +41,12 @@ def _failure(run: RunSource, title: str, failure: FailedTask) -> Iterator[str]:
     attempts = f", after {failure['attempts']} attempts" if failure["attempts"] > 1 else ""
     yield style(title, bold=True) + safe(f" {failure['task']} ({run.name}/{failure['action']}){attempts}")
     yield from data_lines("Inputs", failure["inputs"])
-    yield failure["traceback"]
+    yield failure["traceback"] if is_in_code(failure) else with_server(failure["traceback"], run.flyte_command)
+
+
+def is_in_code(failure: FailedTask) -> bool:
+    """Whether the task raised it, unlike a missing secret or a timeout."""
+    return 'File "' in failure["traceback"]
 
 
 def data_lines(title: str, data: Data) -> Iterator[str]:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ..terminal_text import safe
 from .output import LogReader
 from .plain import PlainView
-from .source import NotFound, RequestError, RunSource, Unreachable
+from .source import NotFound, RequestError, RunSource, Unreachable, with_server
 from .tree import ROOT, WAITING, Calls, Line, Node, Tree
 
 if TYPE_CHECKING:
@@ -91,6 +91,10 @@ class Follower:
         """One round. Raises RequestError if the run has been deleted, or the server keeps refusing."""
         progress: Progress = self.get("progress", cursor=self._cursor, limit=PAGE, wait=round(self._wait, 2))
         self._cursor, self._more = progress["cursor"], progress["more"]
+        flyte = self._run.flyte_command
+        for action in progress["actions"]:
+            action["note"] = with_server(action["note"], flyte)
+            action["warnings"] = [(at, with_server(text, flyte)) for at, text in action["warnings"]]
         changed = self.tree.update(progress["actions"])
         for node in changed if self._with_logs else ():
             self._track(node)

@@ -164,7 +164,7 @@ def _why(action: History, counts: Mapping[ActionPhase, int], now: dt.datetime) -
         # A module's name is often not its package's, so none is suggested.
         return (
             f"{_error(error)}. Add its package to the task's image with .with_pip_packages(...); "
-            "if it is your own code, bundle it with flyte run --copy-style all"
+            "if it is your own code, bundle it with --copy-style all"
         )
     if record.phase is ActionPhase.ABORTED:
         return (record.abort_reason or "abort requested") + (f" ({record.aborted_by})" if record.aborted_by else "")

@@ -296,8 +296,8 @@ class DataFolder:
     def first_command(self) -> str:
         """What runs it, from any folder: the SDK wants to be called in the folder of the code, or above it."""
         folder = shlex.quote(str(self.example.parent))
-        flyte = shlex.quote(program("flyte"))
-        return f"cd {folder} && {flyte} --config ../{self.client_config.name} run {self.example.name} main --n 3"
+        wingbeat = shlex.quote(program("wingbeat"))
+        return f"cd {folder} && {wingbeat} run --data-dir .. {self.example.name} main --n 3"
 
     def _read(self, name: str) -> str:
         try:
