@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterable
 from typing import Any
 
@@ -16,6 +15,8 @@ def ignored_arguments(task: Any, names: Iterable[str]) -> list[str]:
     warnings = []
     for name in names:
         if name not in parameters:
+            import difflib  # Every task imports this module, and few need it.
+
             similar = difflib.get_close_matches(name, parameters, n=1, cutoff=0.5)
             advice = f"did you mean `{similar[0]}`?" if similar else f"it has {', '.join(parameters) or 'none'}"
             warnings.append(f"the argument `{name}` is ignored, because {task.name} has no such parameter; {advice}")
