@@ -99,6 +99,13 @@ def test_the_advice_for_a_writer_that_also_returns_a_file_gives_the_result_of_a_
     assert main(body, advice)["outputs"] == fresh["outputs"]
 
 
+def test_a_writer_that_returns_a_file_and_may_get_new_inputs_is_a_warning(main):
+    main(body := "await seed(path); return await total()", inputs="--path 1")
+    assert main(body, "--dry-run", "--path 1")["warnings"] == []
+    (warning,) = [each for each in main(body, "--dry-run", "--path 2")["warnings"] if "`seed` runs if" in each]
+    assert main(body, warning.rpartition("add ")[2], "--path 2")["outputs"] == {"o0": 2}
+
+
 def test_a_caught_failure_is_a_warning_and_an_unanswered_question_is_asked_again(main):
     main(body := "return await tolerant() + await review()")
     done = main(body)

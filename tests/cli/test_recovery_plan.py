@@ -55,8 +55,8 @@ def test_a_dry_run_creates_no_run_and_the_recovery_follows_its_plan(project, run
         "    To reuse anyway: --reuse extract",
         "  Run total: it follows `extract`, whose rerun may change data that it reads",
         "    To reuse anyway: --reuse total",
-        "  Note: what `extract` may have written to outside data is not rolled back. Undo appended rows or an advanced "
-        "watermark first",
+        "  Note: what `extract` may have written to outside data is not rolled back. For a fresh start, first undo "
+        "what was added, moved or deleted",
     ]
     assert len(json.loads(project.shell("wingbeat runs --search rows -o json").out)) == 1
     done = run("--recover rows --name rows-again", call, edited)

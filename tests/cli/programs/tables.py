@@ -60,8 +60,8 @@ async def export() -> flyte.io.File:
 
 
 @env.task
-async def seed() -> flyte.io.File:
-    table().write_text("100")
+async def seed(rows: str = "100") -> flyte.io.File:
+    table().write_text(rows)
     return await flyte.io.File.from_local(table())
 
 

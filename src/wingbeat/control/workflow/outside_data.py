@@ -81,8 +81,8 @@ def not_rolled_back(repeated: list[OutsideUse]) -> list[str]:
     if not names:
         return []
     return [
-        f"what {quoted(names)} may have written to outside data is not rolled back. Undo appended rows or an advanced "
-        "watermark first"
+        f"what {quoted(names)} may have written to outside data is not rolled back. For a fresh start, first undo "
+        "what was added, moved or deleted"
     ]
 
 

@@ -148,6 +148,7 @@ class Planner:
             *await self._edited(outside_files),
             *await self._installed(),
             *await self._changed_in_place(kept, roots[0], spec),
+            *await self._may_get_new_inputs(kept),
             *named_after_run(kept),
             *self._outside_warnings,
         ]
@@ -234,6 +235,24 @@ class Planner:
             f"{listed(changers)} may have changed or deleted outside data from {quoted(creators)}, which a recovery "
             f"does not restore. If so, add {rerun_option(advised)}"
         ]
+
+    async def _may_get_new_inputs(self, kept: list[OutsideUse]) -> list[str]:
+        """The warnings about reusable calls of a changed parent that write outside data, and also return files.
+        If such a call runs after all, later ones are still reused."""
+        warnings = []
+        for name, (parent, call, runs) in self._later.items():
+            if runs or not await self._if_changed(parent):
+                continue
+            use = await self._outside_use(parent, call, with_calls=True)
+            if not (use.writes and use.returns_data and use.locations):
+                continue
+            later = (each for each in kept if each.locations and time_of(each.call) >= end_of(call.origin))
+            if readers := [each.call.name for each in later if each.call.name != name]:
+                warnings.append(
+                    f"`{name}` runs if it gets new inputs, and {quoted(readers)} may still be reused. If a task reads "
+                    f"other data that `{name}` writes, add {rerun_option(readers)}"
+                )
+        return warnings
 
     async def _leftovers(self) -> list[str]:
         repeated = ((parent, call) for parent, call, runs in self._later.values() if runs)

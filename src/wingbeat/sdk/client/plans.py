@@ -15,13 +15,15 @@ from ..following.tree import ROOT
 from ..launcher import Draft, in_thread
 from ..needs import replace
 from ..printing import echo
-from ..recovery_keys import LABEL_RECOVER_FROM, LABEL_RERUN, LABEL_REUSE
+from ..recovery_keys import LABEL_RECOVER_FROM, LABEL_RERUN, LABEL_REUSE, LABEL_REUSE_UNCHANGED
 from ..terminal_text import safe
 from . import starts
 from .notebooks import is_notebook
 from .routes import ActionRoutes
 
-_OPTIONS_AS_LABELS = f"  Here, options are labels, such as {LABEL_REUSE}=TASK,TASK and {LABEL_RERUN}=TASK"
+_OPTIONS_AS_LABELS = (
+    f"  Here, options are labels: {LABEL_REUSE}=TASK,TASK, {LABEL_RERUN}=TASK,TASK and {LABEL_REUSE_UNCHANGED}=true"
+)
 
 shown_plans: dict[str, Plan] = {}
 """The last one, by the name of its run."""
