@@ -7,13 +7,14 @@ import json
 import shlex
 import threading
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from flyte._initialize import get_init_config
 from flyte.syncify import syncify
 
 from ..following import ending
 from ..following.follower import Follower, View, make_view
+from ..following.responses import Ending
 from ..following.reuse import reuse_lines
 from ..following.source import NotFound
 from ..printing import echo, style, unstyled
@@ -23,9 +24,6 @@ from ..terminal_text import safe
 from .notebooks import is_notebook, with_source_lines
 from .plans import shown_plans
 from .routes import ActionRoutes
-
-if TYPE_CHECKING:
-    from wingbeat.server.console.outcome import Outcome
 
 OUTAGE_SECONDS = 60.0
 """After that long without the server, the SDK's own wait takes over, and raises if the outage goes on."""
@@ -110,7 +108,7 @@ def _show_progress(source: ScriptRun, view: View, cancelled: threading.Event) ->
             follower.step()
 
 
-def _ending(run: ScriptRun, outcome: Outcome) -> str:
+def _ending(run: ScriptRun, outcome: Ending) -> str:
     """Without the outputs, which are the script's to print."""
     for failure in outcome["failures"] if is_notebook() else ():
         failure["traceback"] = with_source_lines(failure["traceback"])

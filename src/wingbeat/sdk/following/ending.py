@@ -4,32 +4,29 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from ..printing import style
 from ..terminal_text import safe
 from ..words import plural, span_words
+from .responses import Data, Ending, FailedTask
 from .source import RunSource, with_server
 from .tree import words_for
-
-if TYPE_CHECKING:
-    from wingbeat.server.console.outcome import Data, FailedTask, Outcome
 
 MAX_VALUE = 2000
 """Characters shown of one value."""
 
 
-def succeeded(outcome: Outcome) -> bool:
+def succeeded(outcome: Ending) -> bool:
     return outcome["phase"] in ("succeeded", "recovered")
 
 
-def headline(run: RunSource, outcome: Outcome) -> str:
+def headline(run: RunSource, outcome: Ending) -> str:
     text = f"Run {run.name} {words_for(outcome['phase'])} after {span_words(outcome['seconds'])}"
     text += f": {outcome['reason']}" if outcome["reason"] else "."
     return style(safe(text), fg="green" if succeeded(outcome) else "red", bold=True)
 
 
-def failures(run: RunSource, outcome: Outcome) -> list[list[str]]:
+def failures(run: RunSource, outcome: Ending) -> list[list[str]]:
     titles = ("Failed first:", "Failed after that, with an error of its own:")
     paragraphs = [list(_failure(run, title, each)) for title, each in zip(titles, outcome["failures"], strict=False)]
     if outcome["failed"] > len(paragraphs) + 1:

@@ -10,16 +10,14 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from ..terminal_text import safe
 from .output import LogReader
 from .plain import PlainView
+from .responses import Output
 from .source import NotFound, RequestError, RunSource, Unreachable, with_server
 from .tree import ROOT, WAITING, Calls, Line, Node, Tree
-
-if TYPE_CHECKING:
-    from wingbeat.server.console.progress import Output, Progress
 
 PAGE = 2000
 FASTEST, IDLE, SLOWEST = 0.15, 1.0, 3.0
@@ -89,7 +87,7 @@ class Follower:
 
     def step(self) -> None:
         """One round. Raises RequestError if the run has been deleted, or the server keeps refusing."""
-        progress: Progress = self.get("progress", cursor=self._cursor, limit=PAGE, wait=round(self._wait, 2))
+        progress = self.get("progress", cursor=self._cursor, limit=PAGE, wait=round(self._wait, 2))
         self._cursor, self._more = progress["cursor"], progress["more"]
         flyte = self._run.flyte_command
         for action in progress["actions"]:

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
-if TYPE_CHECKING:
-    from wingbeat.server.console.progress import ActionProgress
+from .responses import ActionState
 
 ROOT = "a0"
 FAILED = ("failed", "timed-out")
@@ -57,7 +56,7 @@ class Calls:
 
 @dataclass(eq=False, slots=True)
 class Node:
-    action: ActionProgress
+    action: ActionState
     calls: Calls
     number: int
     why: str = ""
@@ -106,7 +105,7 @@ class Tree:
     def calls_of(self, parent: str) -> list[Calls]:
         return list(self._calls.get(parent, {}).values())
 
-    def update(self, actions: Iterable[ActionProgress]) -> list[Node]:
+    def update(self, actions: Iterable[ActionState]) -> list[Node]:
         """Returns the nodes that changed."""
         changed = []
         for action in sorted(actions, key=lambda action: (action["created"], action["id"])):
@@ -121,7 +120,7 @@ class Tree:
             changed.append(node)
         return changed
 
-    def _add(self, action: ActionProgress) -> Node:
+    def _add(self, action: ActionState) -> Node:
         siblings, key = self._calls.setdefault(action["parent"], {}), (action["name"], action["group"])
         calls = siblings.get(key) or siblings.setdefault(key, Calls(*key))
         calls.total += 1

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import json
 from itertools import islice
-from typing import Any, NotRequired, TypedDict
+from typing import Any, NotRequired
 
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
@@ -21,6 +21,7 @@ from wingbeat.database.times import to_micros
 from wingbeat.plugins.common.traceback import last_traceback
 from wingbeat.resources import LOG_TAIL, ROOT_ACTION, ActionPhase, ActionRecord, ActionType, ErrorInfo
 from wingbeat.resources.caps import CAP_RESOURCES
+from wingbeat.sdk.following.responses import Data, Ending, FailedTask
 from wingbeat.server.console import literals, words
 from wingbeat.server.console.masking import Mask, RunMasks
 from wingbeat.server.console.query import ActionQuery
@@ -37,25 +38,7 @@ _FAILED = (ActionPhase.FAILED, ActionPhase.TIMED_OUT)
 _SUCCEEDED = (ActionPhase.SUCCEEDED, ActionPhase.RECOVERED)
 
 
-class Data(TypedDict):
-    """`values` are complete for outputs, and shortened for inputs. `problem` says why there are none."""
-
-    values: dict[str, Any]
-    problem: str
-
-
-class FailedTask(TypedDict):
-    """`error` is one line. `traceback` has no frames of the SDK, and ends with the error's whole message."""
-
-    action: str
-    task: str
-    attempts: int
-    inputs: Data
-    error: str
-    traceback: str
-
-
-class Outcome(TypedDict):
+class Outcome(Ending):
     """`failures` has the task that failed first. If its parent then failed with an error of its own, that follows.
 
     `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the
@@ -67,12 +50,8 @@ class Outcome(TypedDict):
 
     phase: words.Phase
     created: int
-    seconds: float
-    reason: str
     outputs: Data | None
     masked_outputs: NotRequired[Data]
-    failures: list[FailedTask]
-    failed: int
     arguments: list[str]
     secret_options: NotRequired[list[str]]
     warnings: NotRequired[list[str]]

@@ -21,6 +21,8 @@ from wingbeat.logs import LogSource
 from wingbeat.logs.base import Page
 from wingbeat.logs.sources import read_pages
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionType, CacheStatus
+from wingbeat.sdk.following.responses import ActionState
+from wingbeat.sdk.following.responses import Output as Output
 from wingbeat.server.console import words
 from wingbeat.server.console.masking import Mask, RunMasks
 from wingbeat.server.console.query import OutputQuery, ProgressQuery
@@ -38,24 +40,12 @@ _PLACE = re.compile(r"([^\x00]+):([0-9]{1,6}):([0-9]{1,18})")
 Row = Sequence[Any]
 
 
-class ActionProgress(TypedDict):
+class ActionProgress(ActionState):
     """Times are microseconds since 1970. `note` is why it waits, failed or was aborted.
 
     `logs` are the attempts that may have a log. `warnings` have times, and include the errors of retried attempts."""
 
-    id: str
-    parent: str
-    name: str
-    group: str
     phase: words.Phase
-    attempts: int
-    cached: bool
-    created: int
-    started: int | None
-    ended: int | None
-    note: str
-    logs: list[int]
-    warnings: list[tuple[int, str]]
 
 
 class Progress(TypedDict):
@@ -63,16 +53,6 @@ class Progress(TypedDict):
 
     actions: list[ActionProgress]
     cursor: str
-    more: bool
-
-
-class Output(TypedDict):
-    """A line is its time in microseconds, its text, whether it is the server's own, and whether it is complete.
-
-    `next` is the position at which to continue."""
-
-    lines: list[tuple[int, str, bool, bool]]
-    next: int
     more: bool
 
 
