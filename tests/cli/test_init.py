@@ -99,7 +99,7 @@ def test_a_file_in_place_of_the_folder_is_reported():
 
 def test_a_config_yaml_that_the_sdk_would_prefer_is_reported():
     Path("config.yaml").write_text("learning_rate: 0.1\n")
-    assert "flyte --config .flyte/config.yaml run" in init()
+    assert "wingbeat run --config .flyte/config.yaml" in init()
     assert flyte.config.auto().source.resolve() == Path("config.yaml").resolve()
 
 

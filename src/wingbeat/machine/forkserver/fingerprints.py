@@ -233,6 +233,8 @@ def _mentions(node: ast.AST) -> list[str]:
     match node:
         case ast.Name(name) | ast.Attribute(attr=name):
             return [name]
+        case ast.Constant(str(name)) if re.fullmatch(r"\.\w[\w.]*", name):  # A hidden file, such as `.env`
+            return []
         case ast.alias(name, str()) | ast.Constant(str(name)) if re.fullmatch(r"[\w.:/]+", name):
             return re.findall(r"\w+", name)
         case ast.Try():  # It may test whether a name can be imported.

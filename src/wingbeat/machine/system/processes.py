@@ -115,9 +115,10 @@ class ProcessTable:
     def read_launches(cls, marker: str, roots: Collection[Root]) -> ProcessTable:
         """Enough for the trees of these launches, at a cost that does not depend on the host's other processes.
 
-        A launch's supervisor is a subreaper, so orphans and daemons remain its descendants. If one has died, all
-        processes are read. A launch whose first process has exited may be left out, so use `read` to kill."""
-        if not host.lists_children():
+        A launch's supervisor is a subreaper, so orphans and daemons remain its descendants. If one has died, or a
+        root has no pid, all processes are read. A launch whose first process has exited may be left out, so use `read`
+        to kill."""
+        if not host.lists_children() or not all(root.pid for root in roots):
             return cls.read(marker)
         firsts = [first for root in roots if (first := _read_stat(root.pid)) and first.start == root.start]
         supervisors = {first.parent for first in firsts}
