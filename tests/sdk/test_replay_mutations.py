@@ -7,6 +7,7 @@ import decimal
 import functools
 import hashlib
 import http.server
+import importlib.util
 import io
 import itertools
 import logging
@@ -210,3 +211,16 @@ def test_defaults_and_attributes_of_a_function_count():
         snapshot = Snapshot(trace, (), {})
         trace()
         assert snapshot.changed_variable() == name
+
+
+@pytest.mark.parametrize("name", ["pandas", "torch"])
+def test_a_snapshot_does_not_load_a_library_that_the_sdk_imports_lazily(name, tmp_path, monkeypatch):
+    """That would cost every task with a trace the import, and another thread would see half of the module."""
+    (file := tmp_path / "library.py").write_text(f"open({str(tmp_path / 'loaded')!r}, 'w').close()")
+    spec = importlib.util.spec_from_file_location(name, file)
+    spec.loader = importlib.util.LazyLoader(spec.loader)
+    monkeypatch.setitem(sys.modules, name, module := importlib.util.module_from_spec(spec))
+    spec.loader.exec_module(module)
+    snapshot = Snapshot(lambda: None, (), {})
+    assert (snapshot.changed_variable(), snapshot.changed_generators()) == ("", {})
+    assert not (tmp_path / "loaded").exists()

@@ -135,15 +135,23 @@ def generator_states() -> dict[str, int]:
     states = {}
     for name, getter in _GENERATORS.items():
         with contextlib.suppress(KeyError, AttributeError):
-            states[name] = zlib.crc32(pickle.dumps(getter(sys.modules[name]), protocol=5))
+            states[name] = zlib.crc32(pickle.dumps(getter(_loaded(name)), protocol=5))
     return states
+
+
+def _loaded(name: str) -> types.ModuleType:
+    """Raises KeyError also for the SDK's lazy modules, because reading any attribute would import them."""
+    module = sys.modules[name]
+    if type(module).__name__ == "_LazyModule":
+        raise KeyError(name)
+    return module
 
 
 def _settings() -> dict[str, Any]:
     values = {}
     for name, getter in _SETTINGS.items():
         with contextlib.suppress(KeyError, AttributeError, OSError):
-            values[name] = getter(sys.modules[name.partition(".")[0]])
+            values[name] = getter(_loaded(name.partition(".")[0]))
     return values
 
 
