@@ -192,3 +192,18 @@ def test_a_pipe_gets_the_counts_of_a_fan_out_and_its_first_failures(capsys, monk
     failures = [f"shard#{n}: failed after 2.0 s: Oops" for n in (1, 8, 15, 22, 29)]
     done = "shard: 10,000 of 10,000 done (1,429 failed, 8,571 succeeded)"
     assert capsys.readouterr().out.splitlines() == ["a0: running", *failures, done]
+
+
+def test_a_call_is_labelled_with_the_number_that_its_parent_gave_it():
+    tree = Tree()
+    tree.update([action("a0"), action("third", name="fit", number=3)])
+    assert tree.nodes["third"].label == "fit#3"
+    tree.update([action("first", name="fit", created=1, number=1)])
+    assert tree.nodes["first"].label == "fit#1"
+
+
+def test_calls_without_numbers_are_counted_by_arrival_across_groups():
+    tree = Tree()
+    calls = [action("b", name="fit", created=1), action("a", name="fit", created=2, group="fit_map", number=None)]
+    tree.update([action("a0"), *calls, action("nested", parent="b", name="fit", created=3)])
+    assert [tree.nodes[id].label for id in ("b", "a", "nested")] == ["fit", "fit#2", "fit"]

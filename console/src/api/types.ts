@@ -5,7 +5,7 @@ export interface Scope {
   domain: string;
 }
 
-/** Times are milliseconds since 1970. A span is an attempt, a kind, a start and an end. */
+/** Times are milliseconds since 1970. A span is an attempt, a kind, a start and an end. `number` says which of its parent's calls of that task it is, from 1, if that is known. */
 export interface Action {
   attempts: number;
   cached: boolean;
@@ -13,6 +13,7 @@ export interface Action {
   group: string;
   id: string;
   name: string;
+  number: number | null;
   parent: string;
   phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
   spans: [number, "backoff" | "paused" | "queued" | "running" | "starting", number, number | null][];
@@ -31,7 +32,7 @@ export interface ActionPage {
   more: boolean;
 }
 
-/** Times are microseconds since 1970. `note` is why it waits, failed or was aborted. `logs` are the attempts that may have a log. `warnings` have times, and include the errors of retried attempts. */
+/** Times are microseconds since 1970. `note` is why it waits, failed or was aborted. `logs` are the attempts that may have a log. `warnings` have times, and include the errors of retried attempts. `number` says which of its parent's calls of that task it is, from 1, if that is known. */
 export interface ActionProgress {
   attempts: number;
   cached: boolean;
@@ -42,6 +43,7 @@ export interface ActionProgress {
   logs: number[];
   name: string;
   note: string;
+  number: number | null;
   parent: string;
   phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
   started: number | null;

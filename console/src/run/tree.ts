@@ -8,6 +8,8 @@ export const FAN_OUT = 5;
 export interface Node {
   id: string;
   name: string;
+  /** Such as `#3`, which follows the name. */
+  suffix?: string;
   phase: Phase;
   start: number;
   /** Infinity until it ends. */
@@ -39,6 +41,7 @@ export function buildTree(actions: Iterable<Action>): Tree | undefined {
   }
   for (const node of nodes.values()) {
     if (!node.action || !node.children.length) continue;
+    numberCalls(node.children);
     node.children = grouped(node);
     for (const child of node.children) nodes.set(child.id, child);
   }
@@ -49,11 +52,28 @@ const byStart = (a: Node, b: Node) => a.start - b.start;
 
 function grouped(parent: Node): Node[] {
   const alike = Map.groupBy(parent.children.sort(byStart), (child) => child.action?.group || child.name);
-  return [...alike]
-    .flatMap(([name, members]) =>
-      members.length >= FAN_OUT || members[0]?.action?.group ? group(parent, name, members) : members,
-    )
-    .sort(byStart);
+  const nodes = [...alike].flatMap(([name, members]) =>
+    members.length >= FAN_OUT || members[0]?.action?.group ? group(parent, name, members) : members,
+  );
+  return inCallOrder(nodes.sort(byStart));
+}
+
+/** The numbered calls of each task trade places, because a call with small inputs reaches the server sooner. */
+function inCallOrder(nodes: Node[]): Node[] {
+  const number = (node: Node) => node.action?.number ?? 0;
+  const lastFirst = nodes.filter(number).sort((a, b) => number(a) - number(b));
+  const calls = Map.groupBy(lastFirst.reverse(), (node) => node.name);
+  return nodes.map((node) => (number(node) ? (calls.get(node.name)?.pop() ?? node) : node));
+}
+
+/** The name of a task that its parent called more than once has the call's number, as in the terminal. */
+function numberCalls(siblings: Node[]) {
+  for (const calls of Map.groupBy(siblings, (node) => node.name).values()) {
+    for (const node of calls) {
+      const number = node.action?.number;
+      if (number && (calls.length > 1 || number > 1)) node.suffix = `#${number}`;
+    }
+  }
 }
 
 function group(parent: Node, name: string, children: Node[]): Node {
@@ -64,7 +84,7 @@ function group(parent: Node, name: string, children: Node[]): Node {
     start: children[0]?.start ?? 0,
     end: children.reduce((end, child) => Math.max(end, child.end), 0),
     parent,
-    children,
+    children: inCallOrder(children),
   };
   for (const child of children) child.parent = node;
   return node;

@@ -29,7 +29,7 @@ _GIVEN = (
     "org, project, domain, run, name, parent, group_name, action_type, created_at, spec_digest, task_org, "
     "task_project, task_domain, task_name, task_version, task_type, display_name, environment, input_uri, "
     "run_output_base, run_spec, labels, created_by, source, trigger_name, trigger_revision, recovered_from, "
-    "artifacts_due, rerun, called_at"
+    "artifacts_due, rerun, called_at, call_number"
 )
 _STATE = ", ".join(ActionState.__struct_fields__)
 PARENT, TYPE, ARTIFACTS_DUE = 5, 7, 27
@@ -84,6 +84,7 @@ def to_row(record: ActionRecord, digest: str, revision: int) -> Row:
         int(record.artifacts_due),
         int(record.rerun),
         optional_micros(record.called_at),
+        record.call_number,
         int(record.phase),
         record.attempts,
         int(record.cache_status),
@@ -137,6 +138,7 @@ def to_record(row: Row) -> ActionRecord:
         artifacts_due=bool(row[ARTIFACTS_DUE]),
         rerun=_RERUNS[row[28]],
         called_at=optional_time(row[29]),
+        call_number=row[30],
         phase=PHASES[phase],
         attempts=attempts,
         cache_status=_CACHE_STATUSES[cache_status],

@@ -177,6 +177,8 @@ class ActionRecord(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     rerun: Rerun = Rerun.NONE
     called_at: dt.datetime | None = None
     """In a recovery: its parent made the call without knowing of any result from after this time."""
+    call_number: int | None = None
+    """Which of its parent's calls of a task with this `name` it is, from 1. None if the parent did not say."""
     artifacts_due: bool = False
     """Whether artifacts among its outputs are to be registered once it has ended."""
     revision: int = 0

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections.abc import Awaitable
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from flyteidl2.core.execution_pb2 import ContainerError, ErrorDocument
+from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.core.types_pb2 import SimpleType
 from google.protobuf.message import DecodeError
 
@@ -56,7 +58,7 @@ from wingbeat.resources import (
     TaskAction,
     TaskId,
 )
-from wingbeat.sdk.replay.contract import BATCH_KEY
+from wingbeat.sdk.replay.contract import BATCH_KEY, NUMBER_KEY
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 from wingbeat.storage.error_file import read_error_file
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, Store
@@ -69,7 +71,15 @@ CHECKED_LAUNCHES = 16
 DECISION_SECONDS = 3.0
 """How long a request waits for a recovery's decision. The SDK's deadline is 5 seconds."""
 MAX_ERROR_BYTES = 4 * 1024 * 1024
+_CALL_NUMBER = re.compile(r"[1-9][0-9]{0,8}")
 _KINDS = {1: "USER", 2: "SYSTEM"}
+
+
+class _CallNotes(NamedTuple):
+    """What the parent's replay hooks say about one call. It is no part of the task's specification."""
+
+    batch: str = ""
+    number: int | None = None
 
 
 class Enqueuer:
@@ -105,48 +115,55 @@ class Enqueuer:
             raise InvalidRequest(f"action {id} is neither a task, nor a trace, nor a condition")
 
     async def _child(self, id: ActionId, request: Any) -> None:
-        batch = ""
+        notes = _CallNotes()
         if request.WhichOneof("spec") == "condition":
             _check_condition(request.condition)
             task, spec = None, request.condition.SerializeToString(deterministic=True)
         else:
             if not request.task.spec.HasField("task_template"):
                 raise InvalidRequest(f"action {id} has no task template")
-            if BATCH_KEY in (config := request.task.spec.task_template.config):
-                batch = config.pop(BATCH_KEY)
+            notes = _remove_notes(request.task.spec.task_template)
             task = wire.task_id(request.task.id) if request.task.HasField("id") and request.task.id.name else None
             task = task or wire.template_task_id(request.task.spec.task_template)
             spec = request.task.spec.SerializeToString(deterministic=True)
         try:
             try:
-                await self._create(id, request, task, spec, batch)
+                await self._create(id, request, task, spec, notes)
             except AlreadyExists:
                 if await self._was_cancelled(id):
                     # Somebody who asks at the same time may be faster.
                     with contextlib.suppress(AlreadyExists):
-                        await self._create(id, request, task, spec, batch, anew=True)
+                        await self._create(id, request, task, spec, notes, anew=True)
         except (Gone, InvalidRequest):
             # A known child is confirmed even if its parent has ended, or if a new one like it would be refused.
             if not await self._known(id):
                 raise
 
     async def _create(
-        self, id: ActionId, request: Any, task: TaskId | None, spec: bytes, batch: str, *, anew: bool = False
+        self, id: ActionId, request: Any, task: TaskId | None, spec: bytes, notes: _CallNotes, *, anew: bool = False
     ) -> None:
         # A cached parent will do, because the store checks the owner again. But it cannot justify a refusal: another
         # replica may have created a new action under that name.
         cached = self._store.recall(id.run_id.action(request.parent_action_name))
         if cached is not None and not cached.deleting and not cached.terminal:
             with contextlib.suppress(Gone):
-                return await self._create_below(cached, id, request, task, spec, batch, anew)
+                return await self._create_below(cached, id, request, task, spec, notes, anew)
         parent = await self._live_parent(id, request.parent_action_name)
-        return await self._create_below(parent, id, request, task, spec, batch, anew)
+        return await self._create_below(parent, id, request, task, spec, notes, anew)
 
     async def _create_below(
-        self, parent: TaskAction, id: ActionId, request: Any, task: TaskId | None, spec: bytes, batch: str, anew: bool
+        self,
+        parent: TaskAction,
+        id: ActionId,
+        request: Any,
+        task: TaskId | None,
+        spec: bytes,
+        notes: _CallNotes,
+        anew: bool,
     ) -> None:
         record = child_record(id, request, task, now())
-        position, recovery = CallPosition.parse(batch), self._recovery
+        record.call_number = notes.number
+        position, recovery = CallPosition.parse(notes.batch), self._recovery
         if position.batch:
             record.called_at = recovery.reruns.start_of_batch(parent.metadata.uid, position.batch, record.created_at)
         if not anew and is_recovering(parent) and await self._known(id):
@@ -318,6 +335,12 @@ async def _in_time(parent: TaskAction, decision: Awaitable[T]) -> T:
             return await decision
     except TimeoutError:
         raise Busy("the server is still comparing this run with the one that it recovers; wait for the retry") from None
+
+
+def _remove_notes(template: TaskTemplate) -> _CallNotes:
+    """Without them, all calls of a task have the same specification. An invalid number counts as unknown."""
+    batch, number = template.config.pop(BATCH_KEY, ""), template.config.pop(NUMBER_KEY, "")
+    return _CallNotes(batch, int(number) if _CALL_NUMBER.fullmatch(number) else None)
 
 
 def _check_condition(condition: Any) -> None:

@@ -10,6 +10,7 @@ class ActionState(TypedDict):
     parent: str
     name: str
     group: str
+    number: int | None
     phase: str
     attempts: int
     cached: bool

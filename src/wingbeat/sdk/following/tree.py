@@ -59,6 +59,7 @@ class Node:
     action: ActionState
     calls: Calls
     number: int
+    """Among its parent's calls of that task, in any group. If the server does not know it, the order of arrival."""
     why: str = ""
     """What `wingbeat why` says about its present state, if that has been asked."""
     unfinished_line: str = ""
@@ -80,7 +81,9 @@ class Node:
     @property
     def label(self) -> str:
         calls = self.calls
-        return f"{calls.name}#{self.number}" if calls.total > 1 or calls.group else calls.name
+        if calls.total > 1 or calls.group or self.number > 1:
+            return f"{calls.name}#{self.number}"
+        return calls.name
 
     @property
     def note(self) -> str:
@@ -97,6 +100,7 @@ class Tree:
     def __init__(self) -> None:
         self.nodes: dict[str, Node] = {}
         self._calls: dict[str, dict[tuple[str, str], Calls]] = {}
+        self._arrivals: Counter[tuple[str, str]] = Counter()
 
     @property
     def root(self) -> Node:
@@ -124,7 +128,10 @@ class Tree:
         siblings, key = self._calls.setdefault(action["parent"], {}), (action["name"], action["group"])
         calls = siblings.get(key) or siblings.setdefault(key, Calls(*key))
         calls.total += 1
-        node = self.nodes[action["id"]] = Node(action, calls, calls.total)
+        task = action["parent"], action["name"]
+        self._arrivals[task] += 1
+        number = action.get("number") or self._arrivals[task]  # Older servers do not send the field.
+        node = self.nodes[action["id"]] = Node(action, calls, number)
         calls.first = calls.first or node
         return node
 

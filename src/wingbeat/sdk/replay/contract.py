@@ -19,6 +19,9 @@ BATCH_KEY = "wingbeat.dev/batch"
 Calls have the same first one if their task received no result between them. The second is MAIN_BRANCH or not, and the
 third names the last action that the call's branch has waited for, if any."""
 MAIN_BRANCH = "main"
+NUMBER_KEY = "wingbeat.dev/call-number"
+"""In the `config` of a child's template, from which the server removes it: which of the parent's calls of a task with
+that short name it is, from 1. It is only shown to users."""
 MAX_REPEATED = 200
 """Of the calls that ran again, how many that reply lists."""
 

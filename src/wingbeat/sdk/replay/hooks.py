@@ -31,7 +31,7 @@ from .bodies import original_of
 from .branches import current, current_launch, hidden, refuse_leftover
 from .branches import install as install_branches
 from .comparison import decode
-from .contract import BATCH_KEY, LAUNCH_VARIABLE, MAIN_BRANCH, question_of
+from .contract import BATCH_KEY, LAUNCH_VARIABLE, MAIN_BRANCH, NUMBER_KEY, question_of
 from .differences import action_id
 from .generators import is_generator
 from .history import QUESTION_PREFIX
@@ -152,6 +152,7 @@ async def call_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any
         branch.launch.differences.notify(warning)
     async with branch.launch.enter(branch, f"task {task.name}", "", _variables_of(task)) as call:
         call.arguments = args, kwargs
+        call.task_number = call.launch.count_call(_short_name_of(task))
         result = await original(controller, *args, **kwargs)
     if call.launch.options.recovering:
         branch.note_result(call.name)
@@ -168,6 +169,12 @@ async def start_run(original: Any, client: Any, request: Any, **options: Any) ->
     if branch := current():
         _uses(branch.launch, RUN_WAITS, VERSIONS)
     return await create_run(original, client, request, **options)
+
+
+def _short_name_of(task: Any) -> str:
+    """The name under which its calls are shown. A deployed task has it in its specification."""
+    spec = task.pb2.spec if hasattr(task, "pb2") else task
+    return str(getattr(spec, "short_name", "") or task.name.rpartition(".")[2])
 
 
 def _variables_of(task: Any) -> list[Any]:
@@ -209,9 +216,11 @@ async def submit(original: Any, controller: Any, action: Any) -> Any:
         return await original(controller, action)
     action.inputs_uri = action.inputs_uri.replace(f"/{action.name}/", f"/{call.name}/")
     action.action_id.name = call.name
-    if batch := _batch.get():
+    if call.launch.options.events:  # Flyte's own control plane would keep these keys in the task's specification.
         action.task = copy.deepcopy(action.task)
-        action.task.task_template.config[BATCH_KEY] = batch
+        action.task.task_template.config[NUMBER_KEY] = str(call.task_number)
+        if batch := _batch.get():
+            action.task.task_template.config[BATCH_KEY] = batch
     try:
         await call.launch.journal.commit()
         return _unless_refused(await original(controller, action))

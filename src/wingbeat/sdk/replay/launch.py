@@ -45,6 +45,8 @@ class Call:
         self.ended: float | None = None
         """The time of its end, if that is not when its result arrives."""
         self.arguments: Any = ()
+        self.task_number = 0
+        """Of a child task: see NUMBER_KEY."""
         self.typed = False
         self.outcome: Any = None
         """Of a trace: whether the SDK stores its result, and what an earlier launch has recorded."""
@@ -124,6 +126,7 @@ class Launch:
         self.builds: set[str] = set()
         """Runs that build an image. A replay finds the image, and does not start them."""
         self._counts: Counter[str] = Counter()
+        self._task_calls: Counter[str] = Counter()
         entries = past.entries
         header = {"attempt": options.attempt, "read": len(entries), "raw_data": self.raw_data, **self.folders._asdict()}
         for entry in (own := [{"kind": "launch", **header}, *past.converted]):
@@ -141,6 +144,12 @@ class Launch:
         with self.sequencer.lock:
             self._counts[key] += 1
             return f"{key}#{self._counts[key]}"
+
+    def count_call(self, short_name: str) -> int:
+        """How many calls of such a task this launch has made, with the present one and those that it has replayed."""
+        with self.sequencer.lock:
+            self._task_calls[short_name] += 1
+            return self._task_calls[short_name]
 
     def enter(self, branch: Branch, label: str, target: str = "", options: Sequence[Any] = ()) -> Call:
         """Before the call's first `await`, so that its position does not depend on how long its inputs take.

@@ -33,7 +33,7 @@ MAX_LINES = 4000
 """In one response, shared among its logs."""
 _COLUMNS = (
     "parent, display_name, group_name, action_type, phase, attempts, cache_status, started_at, ended_at, wait_reason, "
-    "abort_reason, newest_attempt"
+    "abort_reason, call_number, newest_attempt"
 )
 _STARTED = (int(ActionPhase.INITIALIZING), int(ActionPhase.RUNNING))
 _PLACE = re.compile(r"([^\x00]+):([0-9]{1,6}):([0-9]{1,18})")
@@ -43,7 +43,8 @@ Row = Sequence[Any]
 class ActionProgress(ActionState):
     """Times are microseconds since 1970. `note` is why it waits, failed or was aborted.
 
-    `logs` are the attempts that may have a log. `warnings` have times, and include the errors of retried attempts."""
+    `logs` are the attempts that may have a log. `warnings` have times, and include the errors of retried attempts.
+    `number` says which of its parent's calls of that task it is, from 1, if that is known."""
 
     phase: words.Phase
 
@@ -79,13 +80,14 @@ def _with_attempts(c: Connection, run: Sequence[str], row: Row) -> tuple[Row, di
 
 
 def _action(row: Row, states: dict[int, AttemptState], mask: Mask) -> ActionProgress:
-    _, created, id, parent, name, group, kind, phase, attempts, cache, started, ended, waits, aborted, _ = row
+    _, created, id, parent, name, group, kind, phase, attempts, cache, started, ended, waits, aborted, call, _ = row
     error = mask.error(states[attempts].error) if ended and attempts in states else None
     return {
         "id": id,
         "parent": parent,
         "name": mask.text(name) or id,
         "group": mask.text(group),
+        "number": call,
         "phase": words.phase_class(phase),
         "attempts": attempts,
         "cached": cache == CacheStatus.HIT,

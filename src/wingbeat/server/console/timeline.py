@@ -32,7 +32,7 @@ _KINDS: dict[int, SpanKind] = {
     ActionPhase.RUNNING: "running",
     ActionPhase.PAUSED: "paused",
 }
-_COLUMNS = "parent, display_name, group_name, phase, attempts, cache_status, ended_at, newest_attempt"
+_COLUMNS = "parent, display_name, group_name, phase, attempts, cache_status, ended_at, call_number, newest_attempt"
 _SELECT = (
     "SELECT revision, created_at, name, {1} FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
     f"AND {BY_CREATION} "
@@ -41,12 +41,15 @@ _SELECT = (
 
 
 class Action(TypedDict):
-    """Times are milliseconds since 1970. A span is an attempt, a kind, a start and an end."""
+    """Times are milliseconds since 1970. A span is an attempt, a kind, a start and an end.
+
+    `number` says which of its parent's calls of that task it is, from 1, if that is known."""
 
     id: str
     parent: str
     name: str
     group: str
+    number: int | None
     phase: Phase
     attempts: int
     cached: bool
@@ -120,7 +123,7 @@ def attempt_states(c: Connection, key: Sequence[str], attempts: int, newest: byt
 
 
 def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> Action:
-    _, created, id, parent, name, group, phase, attempts, cache, ended, newest = row
+    _, created, id, parent, name, group, phase, attempts, cache, ended, call_number, newest = row
     states = attempt_states(c, (*run, id), attempts, newest)
     found = [span for number, state in states.items() for span in spans(number, state, created)]
     start, end = created // 1000, ended and max(ended, created) // 1000
@@ -129,6 +132,7 @@ def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> Action:
         "parent": parent,
         "name": name or id,
         "group": group,
+        "number": call_number,
         "phase": phase_class(phase),
         "attempts": attempts,
         "cached": cache == CacheStatus.HIT,
