@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from . import json_inputs, local_runs, requirements
+from .bundle_files import BUNDLE_LIST, observe_bundles
 from .needs import unmet
 
 T = TypeVar("T")
@@ -28,10 +29,7 @@ NEEDS = (
     "attribute flyte._run:_Runner._labels",
     "def flyte._status:status._emit(level,message)",
 )
-REVIEW_NEEDS = (
-    "def flyte._code_bundle.bundle:list_files_to_bundle",
-    "async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run",
-)
+REVIEW_NEEDS = (BUNDLE_LIST, "async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run")
 _PRINT_KEY = "import pathlib, sys; from wingbeat.text import read_text; print(read_text(pathlib.Path(sys.argv[1])))"
 
 
@@ -148,20 +146,18 @@ class Launcher:
         if self._key_file:
             patches.append((Config, "with_params", self._with_key(Config.with_params)))
         if self._review:
-            patches += self._review_patches(self._review)
+            observe_bundles(self._note_bundle)
+            patches.append(self._review_patch(self._review))
         for patch in patches:
             setattr(*patch)
 
-    def _review_patches(self, review: Callable[[Draft], bool]) -> list[tuple[Any, str, Any]]:
-        from flyte._code_bundle import bundle
+    def _note_bundle(self, root: Path, files: list[Path]) -> None:
+        self._bundle = (root, files)
+
+    def _review_patch(self, review: Callable[[Draft], bool]) -> tuple[Any, str, Any]:
         from flyteidl2.workflow.run_service_connect import RunServiceClient
 
-        list_files, create = vars(bundle)["list_files_to_bundle"], RunServiceClient.create_run
-
-        def list_files_to_bundle(root: Path, *args: Any, **options: Any) -> Any:
-            listing = list_files(root, *args, **options)
-            self._bundle = (Path(root), [Path(root, each) for each in listing[0]])
-            return listing
+        create = RunServiceClient.create_run
 
         async def create_run(client: Any, request: Any, **options: Any) -> Any:
             if self._claimed and all(label in request.run_spec.labels.values for label in self._labels):
@@ -171,7 +167,7 @@ class Launcher:
                     raise _Finished
             return await create(client, request, **options)
 
-        return [(bundle, "list_files_to_bundle", list_files_to_bundle), (RunServiceClient, "create_run", create_run)]
+        return RunServiceClient, "create_run", create_run
 
     def _with_key(self, with_params: Callable[..., Any]) -> Callable[..., Any]:
         """The SDK's login with a secret needs the user's name too, so a command prints the key as a token. Cached

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
+from .bundle_files import BUNDLE_LIST
 from .needs import replace
 
-BUNDLE_LIST = "def flyte._code_bundle.bundle:list_files_to_bundle"
 _CACHE = ("def flyte._code_bundle.bundle:_read_bundle_cache", "def flyte._code_bundle.bundle:_write_bundle_cache")
 _START = "async flyte._run:_Runner._run_remote"
 NEEDS = (BUNDLE_LIST, *_CACHE, _START, "attribute flyte._run:_Runner._overwrite_cache")
@@ -26,21 +25,6 @@ LATE_IMPORTS = (
     "google.protobuf.json_format",
 )
 """Every submission imports these. They only save time, and are skipped if missing."""
-
-
-def observe_bundles(report: Callable[[list[Path]], None]) -> None:
-    """`report` gets the files of each bundle before they are packed."""
-
-    def wrap(list_files: Callable[..., Any]) -> Callable[..., Any]:
-        @functools.wraps(list_files)
-        def list_files_to_bundle(root: Path, *args: Any, **options: Any) -> Any:
-            listing = list_files(root, *args, **options)
-            report([Path(root, each) for each in listing[0]])
-            return listing
-
-        return list_files_to_bundle
-
-    replace(BUNDLE_LIST, wrap)
 
 
 def bypass_bundle_cache() -> None:

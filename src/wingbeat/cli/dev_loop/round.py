@@ -31,7 +31,7 @@ from wingbeat.cli.run import (
 )
 from wingbeat.cli.server import NotFound
 from wingbeat.cli.terminal import echo
-from wingbeat.sdk import launcher, resident
+from wingbeat.sdk import bundle_files, launcher, resident
 from wingbeat.sdk.following.follower import Follower
 from wingbeat.sdk.following.reuse import Plan, reuse_lines
 from wingbeat.sdk.following.tree import ROOT, Tree
@@ -76,7 +76,7 @@ class RoundSession(RunSession):
     def execute(self, *, afresh: bool) -> None:
         self._workflow.sdk.revive()
         resident.bypass_bundle_cache()
-        resident.observe_bundles(self._report_bundle)
+        bundle_files.observe_bundles(self._report_bundle)
         if afresh:
             resident.overwrite_task_cache(except_task=launcher.IMAGE_TASK)
         intercept_modules(self._before_reading)
@@ -164,7 +164,7 @@ class RoundSession(RunSession):
         self._report(Began())
         head_start.show_output()
 
-    def _report_bundle(self, files: list[Path]) -> None:
+    def _report_bundle(self, root: Path, files: list[Path]) -> None:
         self._report(Bundled({absolute(path): version_of(path) for path in files}))
 
     def _on_follow(self, run: Run, follower: Follower) -> None:

@@ -12,9 +12,9 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from ..bundle_files import BUNDLE_LIST, observe_bundles
 from ..needs import installed, replace, unmet
 from ..recovery_keys import LABEL_RECOVER_FROM
-from ..resident import BUNDLE_LIST, observe_bundles
 from ..terminal_text import safe
 from .deferred import after_import
 
@@ -53,7 +53,7 @@ def install() -> None:
 
 
 def _observe_bundles() -> None:
-    def remember(files: list[Path]) -> None:
+    def remember(root: Path, files: list[Path]) -> None:
         last_bundle[:] = files
 
     if not unmet((BUNDLE_LIST,)):
