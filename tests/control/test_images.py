@@ -190,3 +190,10 @@ async def test_an_sdk_that_is_too_old_is_refused_with_the_minimum_version(plane,
     runtime.type, runtime.flavor, runtime.version = RuntimeMetadata.FLYTE_SDK, "python", version
     error = await refused(plane.create("hello", task_spec=spec))
     assert f"flyte {version}, but Wingbeat needs flyte 2.5.5 or newer" in error.message
+
+
+@pytest.mark.parametrize("more_settings", [{"queues": ("gpu",)}])
+async def test_a_build_on_a_server_with_queues_is_not_told_to_be_deployed_again(plane, make):
+    await build(plane, make)
+    attempts = await plane.control.records.attempts(plane.id("build"))
+    assert [reason.message for attempt in attempts for reason in attempt.reasons if reason.warning] == []

@@ -10,6 +10,7 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.control.data import bundles
 from wingbeat.control.data.blobs import bundle_uri
+from wingbeat.control.data.images import is_build
 from wingbeat.control.deployments.tasks import find_spec
 from wingbeat.control.settings import ControlSettings
 from wingbeat.database import Database
@@ -45,7 +46,7 @@ class LostQueues:
 
     async def warnings(self, task: TaskId | None, template: TaskTemplate) -> list[str]:
         """For a task that is started without a queue."""
-        if QUEUE_KEY in template.config or not self._settings.queues or task is None:
+        if QUEUE_KEY in template.config or not self._settings.queues or task is None or is_build(template):
             return []
         if await self._db.read(lambda c: find_spec(c, task)) is None or not await self._may_name_queue(template):
             return []
