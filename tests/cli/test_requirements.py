@@ -4,9 +4,14 @@ import json
 import re
 import shlex
 from collections.abc import Iterator
+from unittest import mock
 
 import pytest
 from tests.support.server import Server
+
+from wingbeat.cli.requirements import ShortageReport
+from wingbeat.cli.server import NotFound, Unreachable
+from wingbeat.sdk.requirements import Declarations
 
 pytestmark = pytest.mark.client
 
@@ -129,3 +134,16 @@ def test_capped_requests_fit_the_machine_and_their_results_stay_apart(laptop):
     # Neither the recovery nor the cache gives the result of `train` to a run that asks for its GPU.
     full = shell(laptop, f"wingbeat run --recover {done['run']} training.py main")
     assert "capped resources" in full.out and "Failed first: train" in full.out, full.text
+
+
+@pytest.mark.parametrize(
+    ("error", "capped", "warned"),
+    [(NotFound, True, True), (NotFound, False, False), (Unreachable, True, False)],
+    ids=["old and capped", "old", "unavailable"],
+)
+def test_a_server_without_the_check_gets_a_warning_only_if_it_would_ignore_the_caps(error, capped, warned):
+    connection, warnings = mock.Mock(), []
+    connection.server.post.side_effect = error("refused", "")
+    report = ShortageReport(connection, warnings.append, scope=("p", "d"), capped=capped, verb="run", repeat=())
+    report(Declarations("", [{"environment": "env", "template": {}}]))
+    assert ["too old for --cap-resources" in each for each in warnings] == [True] * warned
