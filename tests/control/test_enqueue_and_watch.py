@@ -25,6 +25,7 @@ from wingbeat.engine import parse_template
 from wingbeat.resources import ActionPhase, TaskActionStatus
 from wingbeat.resources import copy as copy_action
 from wingbeat.resources.taskaction import ANNOTATION_DEPTH, LABEL_ACTION, LABEL_IS_ROOT, Condition
+from wingbeat.sdk.replay.contract import NUMBER_KEY
 
 
 async def refused(awaitable) -> ConnectError:
@@ -372,3 +373,16 @@ async def test_the_older_services_mean_the_same(plane):
 async def test_a_watch_of_nobody_is_invalid(plane):
     stream = plane.actions.watch_for_updates(WatchForUpdatesRequest())
     assert (await refused(stream.__anext__())).code is Code.INVALID_ARGUMENT
+
+
+@pytest.mark.parametrize(("sent", "stored"), [("7", 7), ("0", None), ("-1", None), ("9" * 30, None), ("²", None)])
+async def test_the_number_of_a_call_is_kept_in_its_record_and_not_in_its_specification(plane, sent, stored):
+    await plane.create("r")
+    await plane.enqueue("r", "plain")
+    request = plane.child_request("r", "numbered")
+    request.action.task.spec.task_template.config[NUMBER_KEY] = sent
+    await plane.actions.enqueue(request)
+    plain, numbered = [await plane.control.records.get(plane.id("r", name)) for name in ("plain", "numbered")]
+    assert (plain.call_number, numbered.call_number) == (None, stored)
+    assert numbered.spec_digest == plain.spec_digest
+    assert NUMBER_KEY.encode() not in (await plane.store.get(numbered.id)).spec.task_template
