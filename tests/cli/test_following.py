@@ -8,6 +8,7 @@ import pytest
 from rich.console import Console
 
 from wingbeat.plugins.common.traceback import last_traceback
+from wingbeat.sdk.following.build_log import ShortBuildView
 from wingbeat.sdk.following.live import LiveView, render
 from wingbeat.sdk.following.output import LogReader
 from wingbeat.sdk.following.plain import PlainView
@@ -207,3 +208,25 @@ def test_calls_without_numbers_are_counted_by_arrival_across_groups():
     calls = [action("b", name="fit", created=1), action("a", name="fit", created=2, group="fit_map", number=None)]
     tree.update([action("a0"), *calls, action("nested", parent="b", name="fit", created=3)])
     assert [tree.nodes[id].label for id in ("b", "a", "nested")] == ["fit", "fit#2", "fit"]
+
+
+def test_an_image_build_is_shown_without_the_list_of_its_packages(capsys):
+    routine = [
+        "  Using Python 3.11.7 environment at: /data/images/envs/c527",
+        "  Downloading obstore (5.3MiB)",
+        "   Downloaded obstore",
+        "   + pydantic-core==2.50.5",
+        "   - six==1.16.0",
+        "   + mine==0.1 (from file:///code/mine)",
+    ]
+    news = [
+        "pip packages torch",
+        "  Downloading torch (846.9MiB)",
+        "  Installed 59 packages in 49ms",
+        "  + echo from a script",
+        "  Because six==99 was not found, your requirements are unsatisfiable.",
+    ]
+    view = ShortBuildView(PlainView())
+    view.show(Tree(), [], [Line(1, "build", f"    2.52 s  {text}") for text in (*routine, *news)])
+    assert capsys.readouterr().out.splitlines() == [f"build |     2.52 s  {text}" for text in news]
+    assert view.omitted == len(routine)
