@@ -8,9 +8,11 @@ exempt from the second rule, unless they read a variable that names the attempt:
 from __future__ import annotations
 
 import builtins
+import contextlib
 import json
 import os
 import signal
+import stat
 import sys
 import tempfile
 import threading
@@ -43,6 +45,7 @@ class Trial:
         """Starts it. `run` performs one step."""
         self._folder = tempfile.mkdtemp()
         self._report = _unnamed_file(self._folder)
+        self._began_ns = os.fstat(self._report).st_ctime_ns
         self._pid = os.fork()
         if self._pid == 0:
             try:
@@ -66,9 +69,18 @@ class Trial:
         excluded, files = json.loads(lines[-1])
         # Nothing was in its working directory.
         return excluded, {
-            module: {path: content_stamp(path) if os.path.isabs(path) else 0 for path in paths}
+            module: {path: self._stamp(path) if os.path.isabs(path) else 0 for path in paths}
             for module, paths in files.items()
         }
+
+    def _stamp(self, path: str) -> int:
+        """A file that was saved during the imports may have been read before that, so its stamp matches nothing."""
+        stamp = content_stamp(path)
+        with contextlib.suppress(OSError, ValueError):
+            info = os.stat(path)
+            if stat.S_ISREG(info.st_mode) and self._began_ns < info.st_ctime_ns <= time.time_ns():
+                return -1
+        return stamp
 
 
 class _Observer:

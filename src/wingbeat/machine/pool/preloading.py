@@ -13,6 +13,7 @@ import hashlib
 import itertools
 import time
 from collections.abc import Hashable
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -25,6 +26,7 @@ from wingbeat.machine.forkserver.stamps import changed
 from wingbeat.machine.forkserver.variables import PER_ATTEMPT as PER_ATTEMPT
 from wingbeat.machine.forkserver.variables import TASK_NAMES, TASK_VERSIONS
 from wingbeat.machine.pool.learned import Learned
+from wingbeat.machine.pool.prewarming import MIN_IMPORT_SECONDS, Prewarming
 from wingbeat.machine.pool.profiles import MAX_RESTARTS as MAX_RESTARTS
 from wingbeat.machine.pool.profiles import EditReport
 from wingbeat.machine.pool.profiles import Profile as Profile
@@ -103,6 +105,7 @@ class Preloading:
         self._unsaved = False
         self._enabled = enabled
         self._pool = pool
+        self._prewarming = Prewarming(pool, idle_seconds)
         self._idle_seconds = idle_seconds
         self._profiles: dict[Key, Profile] = {}
         self._latest: dict[Hashable, Key] = {}
@@ -116,6 +119,7 @@ class Preloading:
         """The warm zygote to fork from, if any, and the `imports` field of the launch request. May wait for that zygote
         to start, which takes about as long as the imports themselves."""
         lookup = _lookup(launch.spec, env, sandbox) if self._enabled else None
+        self._prewarming.launching(launch.spec, can_preload=lookup is not None)
         if lookup is None:
             return None, None
         if sandbox is not None and launch.spec.gpus:
@@ -259,11 +263,13 @@ class Preloading:
         launch.imports = profile.describe() + ("; restarted in a fresh interpreter" * profile.restarted)
         if lookup.borrowed and not profile.restarted:
             launch.imports = f"restarted, because an edit may affect the imports; {launch.imports}".removesuffix("; ")
-        if token.startswith(APP_TOKEN) and profile.preloads:
-            # No request should wait for it.
-            self._pool.prepare(
-                key.with_steps(profile), self._idle(token), lambda error: self._exclude(key, profile, error)
-            )
+        if not profile.preloads:
+            return
+        recipe, failed = key.with_steps(profile), partial(self._exclude, key, profile)
+        if token.startswith(APP_TOKEN):  # No request should wait for it.
+            self._pool.prepare(recipe, self._idle(token), failed)
+        elif profile.seconds >= MIN_IMPORT_SECONDS:
+            self._prewarming.recorded(key.name, recipe, failed)
 
     def cancel_wait(self, token: str) -> None:
         """Make `choose` return without waiting for a warm zygote."""
@@ -272,6 +278,7 @@ class Preloading:
     def ended(self, token: str) -> None:
         self._lookups.pop(token, None)
         self._pool.release(token)
+        self._prewarming.ended(token)
 
     def maintain(self) -> None:
         """Evict zygotes and expire profiles. Call it periodically."""

@@ -29,6 +29,7 @@ LOW_MEMORY = 0.05
 RECHECK_SECONDS = 1.0
 """Between checks for library files that were edited in place. Installs are noticed at every launch."""
 APPLIED_BY_CHILD = ("PYTHONPATH", "PYTHONIOENCODING")
+_ABANDONED = "the start of their warm zygote was cancelled for other work"
 
 
 class Recipe(msgspec.Struct, frozen=True):
@@ -91,6 +92,9 @@ class WarmPool:
         self._users: dict[str, Recipe] = {}
         self._waiting: dict[str, asyncio.Event] = {}
         self._evicted: set[Recipe] = set()
+        self._importing: dict[Recipe, Zygote] = {}
+        """The starting zygotes whose process is up."""
+        self._abandoned: set[Recipe] = set()
 
     async def get(self, recipe: Recipe, token: str, idle_seconds: float) -> Warm:
         """The zygote is not evicted until `release(token)`. Raises NotWarm."""
@@ -99,6 +103,8 @@ class WarmPool:
         if obstacle := self.prepare(recipe, idle_seconds):
             raise NotWarm(obstacle, lasting=False)
         self._users[token] = recipe
+        if recipe not in self._importing:
+            self._abandoned.discard(recipe)
         if recipe in self._ready:
             return self._ready[recipe]
         starting = self._starting[recipe]
@@ -127,6 +133,13 @@ class WarmPool:
 
         task.add_done_callback(done)
         return ""
+
+    def abandon(self, recipe: Recipe) -> None:
+        """Stop starting it, unless a launch waits for it."""
+        if recipe in self._starting and recipe not in self._users.values():
+            self._abandoned.add(recipe)
+            if recipe in self._importing:
+                self._zygotes.kill(self._importing[recipe])
 
     def discard(self, token: str) -> None:
         """Evict the zygote that this launch was forked from."""
@@ -190,6 +203,9 @@ class WarmPool:
                 env["TMPDIR"] = str(self._scratch.create(name))
             zygote = await self._zygotes.start_private(recipe.interpreter, recipe.preload, env, recipe.sandbox)
             zygote.cleanup = lambda: self._scratch.remove(name)
+            self._importing[recipe] = zygote
+            if recipe in self._abandoned:
+                raise ZygoteError(_ABANDONED)
             answer = await zygote.request("preload", timeout=START_SECONDS, steps=recipe.steps)
             if excluded := answer["excluded"]:
                 raise NotWarm(min(excluded.values()), excluded=excluded)
@@ -204,9 +220,13 @@ class WarmPool:
             self._scratch.remove(name)
             if isinstance(error, NotWarm | asyncio.CancelledError):
                 raise
+            if recipe in self._abandoned:
+                raise NotWarm(_ABANDONED, lasting=False) from error
             raise NotWarm(str(error).removeprefix("Unforkable: ")) from error
         finally:
             del self._starting[recipe]
+            self._importing.pop(recipe, None)
+            self._abandoned.discard(recipe)
         self._log.info("warm_zygote_ready", pid=zygote.hello["pid"], memory=memory)
         self._ready[recipe] = Warm(
             zygote=zygote,
