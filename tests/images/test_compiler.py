@@ -5,7 +5,9 @@ from __future__ import annotations
 import datetime as dt
 import errno
 import io
+import marshal
 import os
+import py_compile
 import re
 import shlex
 import subprocess
@@ -17,12 +19,14 @@ import pytest
 from images_support import until
 
 from wingbeat.images import compiler as module
+from wingbeat.images import sdk_bytecode
 from wingbeat.images.builder import Builder, clone_tree
 from wingbeat.images.compiler import Compiler
 from wingbeat.images.inherited import for_tools
 from wingbeat.images.recipe import PipPackages, Recipe
 from wingbeat.images.running import Log
 from wingbeat.images.store import Environment, EnvironmentStore
+from wingbeat.machine.forkserver.recording import _announce_imports
 
 MINOR = "{}.{}".format(*sys.version_info)
 PACKAGES = f"lib/python{MINOR}/site-packages"
@@ -218,3 +222,30 @@ def test_an_environment_can_be_replaced_while_it_is_compiled(store, monkeypatch)
     compile_all(store, first)
     until(lambda: replaced)
     assert compiled(store, replaced[0]) == {}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
+def test_the_imports_that_a_task_announces_are_compiled_before_it_reaches_them(store, monkeypatch):
+    made, polls = make(store, "a", SOURCES | {"nest/shell.py": "import wren"}), []
+    code = compile("def task():\n    from nest.shell import WHITE", "flow.py", "exec").co_consts[0]
+
+    def is_busy():
+        polls.append(sorted(compiled(store, made)))
+        if len(polls) == 1:
+            _announce_imports(code, (f"{store.directory(made.digest)}/{PACKAGES}/",))
+        return len(polls) < 3
+
+    monkeypatch.setattr(module, "machine_is_busy", is_busy)
+    compile_all(store, made)
+    assert polls[:2] == [[], ["__init__", "shell", "wren"]]
+
+
+def test_the_servers_own_bytecode_is_taken_only_for_the_same_current_source(tmp_path, monkeypatch):
+    monkeypatch.setattr(sdk_bytecode.sysconfig, "get_path", lambda name: str(tmp_path))
+    (source := tmp_path / "wren.py").write_bytes(b"SONG = 'trill'")
+    assert sdk_bytecode._own_code("wren.py", b"SONG = 'trill'") == b""
+    py_compile.compile(source, invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP)
+    assert "trill" in marshal.loads(sdk_bytecode._own_code("wren.py", b"SONG = 'trill'")[4:]).co_consts
+    assert sdk_bytecode._own_code("wren.py", b"SONG = 'chirp'") == b""
+    source.write_bytes(b"SONG = 'warble'")
+    assert sdk_bytecode._own_code("wren.py", b"SONG = 'warble'") == b""

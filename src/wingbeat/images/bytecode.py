@@ -10,6 +10,7 @@ import os
 import re
 import stat
 import struct
+import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -22,6 +23,8 @@ from wingbeat.images.trees import identity, try_link, writable
 from wingbeat.sdk.walker import raise_errors, walk
 
 _LIBRARY = re.compile(r"lib/python3\.(\d+)t?/")
+_CHANGING_MODES = threading.Lock()
+"""One thread must not protect a folder again while another writes to it."""
 
 
 class Module(msgspec.Struct, frozen=True):
@@ -40,6 +43,10 @@ def is_intact(info: os.stat_result, source_mtime_ns: int) -> bool:
     return info.st_mtime_ns == source_mtime_ns
 
 
+def stamp_of(source: os.stat_result) -> bytes:
+    return struct.pack("<II", int(source.st_mtime) & 0xFFFFFFFF, source.st_size & 0xFFFFFFFF)
+
+
 def is_bytecode(folder: str, name: str) -> bool:
     """`folder` is relative to the environment."""
     return name.endswith(".pyc") and folder.endswith("/__pycache__/") and folder.startswith("lib/")
@@ -48,7 +55,7 @@ def is_bytecode(folder: str, name: str) -> bool:
 def link_stored(directory: Path, files: FileStore, check: Callable[[], None] = lambda: None) -> list[Module]:
     """Give an environment the bytecode that the store has, and return the modules that still have none. `check` is
     called before each folder is changed."""
-    missing = []
+    missing, stored = [], _stored_paths(files)
     for folder, _, entries in walk(directory, on_error=raise_errors):
         if not folder:
             entries[:] = [entry for entry in entries if entry.name == "lib"]
@@ -59,15 +66,22 @@ def link_stored(directory: Path, files: FileStore, check: Callable[[], None] = l
             continue
         check()
         cache, suffix = f"{directory}/{folder}__pycache__", f".cpython-3{library[1]}.pyc"
-        if not _make_cache(cache):
+        if (present := _cached_names(cache)) is None:
             continue
-        present = set(os.listdir(cache))
         absent = (entry for entry in sources if entry.name[:-3] + suffix not in present)
         modules = [_module(directory, folder, x.name, suffix, x.stat(follow_symlinks=False), files) for x in absent]
-        if modules:
-            with writable(cache):
-                missing += [module for module in modules if not _link(module.stored, module)]
+        missing += [module for module in modules if module.stored not in stored]
+        if compiled := [module for module in modules if module.stored in stored]:
+            with _writable_cache(cache):
+                missing += [module for module in compiled if not _link(module.stored, module)]
     return missing
+
+
+def _stored_paths(files: FileStore) -> set[str]:
+    try:
+        return {f"{files.bytecode}/{name}" for name in os.listdir(files.bytecode)}
+    except FileNotFoundError:
+        return set()
 
 
 def uncompiled(directory: Path, place: str, files: FileStore) -> Module | None:
@@ -89,28 +103,37 @@ def _module(directory: Path, folder: str, source: str, suffix: str, info: os.sta
         source=f"{directory}/{folder}{source}",
         cached=f"{directory}/{folder}__pycache__/{name}",
         stored=f"{files.bytecode}/{name_of(folder + name, identity(info))}",
-        stamp=struct.pack("<II", int(info.st_mtime) & 0xFFFFFFFF, info.st_size & 0xFFFFFFFF),
+        stamp=stamp_of(info),
         source_mtime_ns=info.st_mtime_ns,
     )
 
 
-def _make_cache(cache: str) -> bool:
-    """False if the image has something else at that path."""
+def _cached_names(cache: str) -> set[str] | None:
+    """None if the image has something other than a folder at that path."""
     try:
-        return stat.S_ISDIR(os.lstat(cache).st_mode)
+        return set(os.listdir(cache)) if stat.S_ISDIR(os.lstat(cache).st_mode) else None
     except FileNotFoundError:
-        folder = os.path.dirname(cache)
-        mode = stat.S_IMODE(os.stat(folder).st_mode)
-        with writable(folder), contextlib.suppress(FileExistsError):
-            os.mkdir(cache, mode)
-        return True
+        return set()
+
+
+@contextlib.contextmanager
+def _writable_cache(cache: str) -> Iterator[None]:
+    """Creates the `__pycache__` folder if it is missing."""
+    with _CHANGING_MODES:
+        if not os.path.lexists(cache):
+            folder = os.path.dirname(cache)
+            mode = stat.S_IMODE(os.stat(folder).st_mode)
+            with writable(folder), contextlib.suppress(FileExistsError):
+                os.mkdir(cache, mode)
+        with writable(cache):
+            yield
 
 
 def link(module: Module) -> bool:
     """Give a module its stored bytecode. False if there is none."""
     if not os.access(module.stored, os.F_OK):
         return False
-    with writable(os.path.dirname(module.cached)):
+    with _writable_cache(os.path.dirname(module.cached)):
         return _link(module.stored, module)
 
 
@@ -158,6 +181,6 @@ def save(module: Module, magic: bytes, code: bytes, check: Callable[[], None]) -
     """Store a module's bytecode, and link it into its environment."""
     with _staged(module.stored, magic + bytes(4) + module.stamp + code, module) as part:
         check()
-        with writable(os.path.dirname(module.cached)):
+        with _writable_cache(os.path.dirname(module.cached)):
             _link(str(part), module)
         part.replace(module.stored)

@@ -1,10 +1,10 @@
 """Compiles the modules of environments in the background, so that no task waits for it.
 
 Python opens a source only if it has no bytecode. When a task opens one, the modules that it imports are compiled first,
-from the last backwards, so that the task and the compiler share the work. Then come those that the task had to compile
-itself, for the next run. Both have normal priority, or a busy machine would compile them again for every task. All
-others wait until the machine has idle cores: their low priority does not keep the compiler from slowing a task that
-shares its physical core or its disk.
+from the last backwards, so that the task and the compiler share the work. A task that records its imports opens those
+of its file in advance. Then come the modules that the task had to compile itself, for the next run. Both have normal
+priority, or a busy machine would compile them again for every task. All others wait until the machine has idle cores:
+their low priority does not keep the compiler from slowing a task that shares its physical core or its disk.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ import os
 import subprocess
 import threading
 import time
+from collections import deque
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from functools import partial
 from pathlib import Path
 
@@ -35,6 +37,7 @@ _MAX_SCANNED = 1 << 16
 _MAX_CODE = 256 << 20
 _MAX_CRASHES = 5
 _POLL_SECONDS = 0.05
+_WRITERS, _MAX_WRITES = 4, 64
 
 
 class Compiler:
@@ -135,6 +138,9 @@ class _Job:
         self._opened: OpenedFiles | None = None
         version, sandboxed = environment.python_version, environment.sandboxed
         self._workers = {urgent: Worker(version, sandboxed=sandboxed, urgent=urgent) for urgent in (True, False)}
+        self._writer = ThreadPoolExecutor(_WRITERS, "bytecode writer")
+        """Each write waits for the disk, often for longer than its module took to compile."""
+        self._writes: deque[Future[None]] = deque()
         self._compiled = 0
         self._begin = time.monotonic()
 
@@ -185,8 +191,10 @@ class _Job:
         module = self._pending.pop(urgent.popitem()[0]) if urgent else self._pending.popitem()[1]
         self._check()
         if not bytecode.link(module) and (code := self._compile(module, worker)):
-            bytecode.save(module, code[:4], code[4:], self._check)
+            self._writes.append(self._writer.submit(bytecode.save, module, code[:4], code[4:], self._check))
             self._compiled += 1
+        while len(self._writes) > (_MAX_WRITES if self._ahead or self._behind else 0):
+            self._writes.popleft().result()
         os.utime(self._handle)  # Its size has changed; see sizes.py.
         if not self._pending and self._compiled:
             seconds = round(time.monotonic() - self._begin, 1)
@@ -221,8 +229,10 @@ class _Job:
         for worker in self._workers.values():
             worker.close()
         self._stop_watching()
+        self._writer.shutdown()
 
     def _stop_watching(self) -> None:
+        wait(self._writes)  # They use the handle.
         if self._opened is not None:
             self._opened.close()
         if self._handle is not None:

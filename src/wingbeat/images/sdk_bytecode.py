@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import os
+import platform
 import subprocess
 import sys
+import sysconfig
 import threading
+from importlib.util import MAGIC_NUMBER, cache_from_source
 from pathlib import Path
 
 from wingbeat.images import bytecode
@@ -38,6 +41,7 @@ class SdkCompilation:
     def __init__(self, python: Python, log: Log, *, sandboxed: bool) -> None:
         self._packages = f"lib/python{python.minor}/site-packages"
         self._worker = Worker(python.version, sandboxed=sandboxed, urgent=True)
+        self._is_own_python = python.version == platform.python_version()
         self._log = log
         self._thread: threading.Thread | None = None
         self._cancelled = False
@@ -71,9 +75,20 @@ class SdkCompilation:
                 return
             if module := bytecode.uncompiled(base, place := f"{self._packages}/{source}", files):
                 with open_file(None, module.source) as file:
-                    code = self._worker.compile(place, file.read(MAX_SOURCE + 1))
-                if code:
+                    text = file.read(MAX_SOURCE + 1)
+                if code := (self._is_own_python and _own_code(source, text)) or self._worker.compile(place, text):
                     bytecode.store(module, code[:4], code[4:])
+
+
+def _own_code(source: str, text: bytes) -> bytes:
+    """Like `Worker.compile`, from the server's installation. Empty unless it has this source, with current bytecode."""
+    path = Path(sysconfig.get_path("purelib"), source)
+    try:
+        info, cached = path.stat(), Path(cache_from_source(path, optimization="")).read_bytes()
+        header = MAGIC_NUMBER + bytes(4) + bytecode.stamp_of(info)
+        return MAGIC_NUMBER + cached[len(header) :] if cached.startswith(header) and path.read_bytes() == text else b""
+    except OSError:
+        return b""
 
 
 def _sources(packages: Path) -> set[str]:

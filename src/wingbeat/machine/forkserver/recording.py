@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import os
 import sys
 import threading
@@ -88,6 +90,7 @@ class Recorder(LoadWatcher):
             self._variables_read.update(PER_TASK.intersection(code.co_consts))  # It may read a copy of the environment.
             if path := self._path(code):
                 self._functions.add((path, code.co_name))
+                _announce_imports(code, self._sites)
 
     def _note_progress(self) -> None:
         stack = traceback.walk_stack(sys._getframe())
@@ -98,6 +101,8 @@ class Recorder(LoadWatcher):
 
     def follows_body(self) -> bool:
         self._file_steps = len(self._steps)
+        if self.body:
+            _announce_imports(self.body, self._sites)
         if not (self.body and self._interference and self.tracer.intact) or BODY in self._excluded:
             return False
         if self.body.co_filename.startswith(("<", *self._installed)):  # The tracer would not see it.
@@ -258,6 +263,16 @@ class Recorder(LoadWatcher):
                 ),
             }
         )
+
+
+def _announce_imports(code: CodeType, sites: tuple[str, ...]) -> None:
+    """Open the installed modules that this code names. If they have no bytecode yet, the server notices that, and
+    compiles the later ones while the task imports the earlier ones; see images/compiler.py."""
+    for name in code.co_names:
+        for module in itertools.accumulate(name.split("."), os.path.join):
+            for site, ending in itertools.product(sites, ("/__init__.py", ".py")):
+                with contextlib.suppress(OSError, ValueError):
+                    os.close(os.open(site + module + ending, os.O_RDONLY | os.O_NONBLOCK))
 
 
 def _importer() -> str:
