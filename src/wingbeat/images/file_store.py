@@ -34,7 +34,8 @@ from wingbeat.images.wheels import hash_file
 
 LARGE = 1 << 20
 _SAMPLE = 1 << 16
-_THREADS = 2
+_THREADS = min(4, max(1, (os.cpu_count() or 1) - 1))
+"""For large files. The small ones take longest, and keep a core to themselves."""
 _UNLINK_THREADS = 16
 _PYTHON_FOLDER = re.compile(r"^lib/python[^/]*/")
 _ABANDONED_SECONDS = 3600
@@ -105,9 +106,11 @@ class FileStore:
             # Threads help with large files, and only contend for the interpreter with small ones.
             threads = ThreadPoolExecutor(_THREADS)
             try:
-                large = [file for file in files if file.info.st_size >= LARGE]
+                large = [(file, threads.submit(add, file)) for file in files if file.info.st_size >= LARGE]
                 small = [file for file in files if file.info.st_size < LARGE]
-                for size in chain(map(add, small), threads.map(add, large)):
+                # This thread then takes the large files that are left, from the other end.
+                rest = (add(file) if future.cancel() else future.result() for file, future in reversed(large))
+                for size in chain(map(add, small), rest):
                     added += size
                     done()
             finally:
@@ -189,7 +192,7 @@ class _Addition:
             if file.target and self._within and not os.readlink(f"/proc/self/fd/{source}").startswith(self._within):
                 raise BuildFailed(f"{file.place} is a link to a file outside uv's cache")
             if identity(os.fstat(source)) != identity(file.info):
-                raise BuildFailed(f"{file.place} changed in uv's cache during the build; run again: flyte run ...")
+                raise BuildFailed(f"{file.place} changed in uv's cache during the build; run again")
             yield source
         finally:
             os.close(source)
