@@ -16,10 +16,6 @@ import sys
 from pathlib import Path
 from typing import Any, cast
 
-from hypercorn.app_wrappers import ASGIWrapper
-from hypercorn.asyncio.tcp_server import TCPServer
-from hypercorn.asyncio.worker_context import WorkerContext
-from hypercorn.config import Config as HypercornConfig
 from uvicorn.config import Config as UvicornConfig
 from uvicorn.server import ServerState
 
@@ -35,6 +31,33 @@ KEEP_ALIVE_SECONDS = 120
 FIRST_BYTE_SECONDS = 30
 BACKLOG = 2048
 """A fan-out starts hundreds of processes that connect at the same moment."""
+
+
+class _Http2:
+    """What the HTTP/2 connections of one server share. Hypercorn is slow to import, and only native gRPC clients need
+    it, so this is created at the first such connection."""
+
+    def __init__(self) -> None:
+        from hypercorn.asyncio.worker_context import WorkerContext
+        from hypercorn.config import Config
+
+        self.context = WorkerContext(None)
+        self._config = Config()
+        self._config.keep_alive_timeout = KEEP_ALIVE_SECONDS
+        self._config.include_date_header = False
+        self._config.include_server_header = False
+        self._config.h2_max_concurrent_streams = 1000
+        # By default a connection ends, with an error for whoever uses it, after 1,000 calls.
+        self._config.keep_alive_max_requests = sys.maxsize
+
+    async def serve(
+        self, app: Application, state: dict[str, Any], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        from hypercorn.app_wrappers import ASGIWrapper
+        from hypercorn.asyncio.tcp_server import TCPServer
+
+        loop = asyncio.get_running_loop()
+        await TCPServer(ASGIWrapper(app), loop, self._config, self.context, state, reader, writer).run()
 
 
 class PortTaken(Exception):
@@ -143,14 +166,7 @@ class HttpServer:
             date_header=False,
         )
         self._http1_state = ServerState()
-        self._http2 = HypercornConfig()
-        self._http2.keep_alive_timeout = KEEP_ALIVE_SECONDS
-        self._http2.include_date_header = False
-        self._http2.include_server_header = False
-        self._http2.h2_max_concurrent_streams = 1000
-        # By default a connection ends, with an error for whoever uses it, after 1,000 calls.
-        self._http2.keep_alive_max_requests = sys.maxsize
-        self._http2_context = WorkerContext(None)
+        self._http2: _Http2 | None = None
         self._http2_tasks: set[asyncio.Task[None]] = set()
 
     async def start(self) -> tuple[str, int]:
@@ -194,8 +210,8 @@ class HttpServer:
         protocol.connection_made(transport)
         protocol.data_received(data)
         writer = asyncio.StreamWriter(transport, protocol, reader, loop)
-        connection = TCPServer(ASGIWrapper(self.app), loop, self._http2, self._http2_context, state, reader, writer)
-        task: asyncio.Task[None] = loop.create_task(connection.run())
+        self._http2 = self._http2 or _Http2()
+        task = loop.create_task(self._http2.serve(self.app, state, reader, writer))
         self._http2_tasks.add(task)
         task.add_done_callback(self._http2_ended)
 
@@ -214,7 +230,8 @@ class HttpServer:
         await self.app.drain(grace)
         for connection in list(self._http1_state.connections):
             connection.shutdown()
-        await self._http2_context.terminated.set()
+        if self._http2 is not None:
+            await self._http2.context.terminated.set()
         for connection in list(self._http1_state.connections):
             if connection.transport and not connection.transport.is_closing():
                 connection.transport.close()
