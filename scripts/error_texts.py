@@ -1,4 +1,4 @@
-"""Checks that each error in tests/golden/expected names a command to run next. Exits with 1 if not."""
+"""Checks that each error in tests/golden/expected says what to do next. Exits with 1 if not."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from pathlib import Path
 
 EXPECTED = Path(__file__).parents[1] / "tests" / "golden" / "expected"
 COMMAND = re.compile(
-    r"flyte (run|deploy|get|create|delete|rerun|signal|--version)\b|wingbeat (up|config)\b|pip install|apt-get install|"
+    r"flyte (get|create|delete|rerun|signal|--version)\b|wingbeat (apps|config)\b|pip install|apt-get install|"
     r"tar -tvf|realpath"
 )
+CORRECTION = re.compile(r"\bagain\b|(server option|with|value of|for example:) --\w|its inputs are|as files")
+"""For what no new command mends: the user changes something, and repeats their own."""
 REWORDED = {"missing-input", "taken-run-name", "unknown-task", "unknown-version", "wrong-type"}
 """The `flyte` command prints its own message in place of ours, which is in raw-NAME.txt."""
 NOT_OUR_ERRORS = {"wrong-json-type", "trigger-listed", "trigger-shown"}
@@ -22,8 +24,10 @@ def problems() -> Iterator[str]:
         if path.stem in REWORDED:
             if not path.with_name(f"raw-{path.name}").exists():
                 yield f"{path}: add the server's own message as raw-{path.name}"
-        elif path.stem not in NOT_OUR_ERRORS and not COMMAND.search(path.read_text()):
-            yield f"{path}: add a command to run next to this error message"
+        elif path.stem not in NOT_OUR_ERRORS:
+            text = path.read_text()
+            if not (COMMAND.search(text) or CORRECTION.search(text)):
+                yield f"{path}: add a command to run next, or what to correct, to this error message"
 
 
 if __name__ == "__main__":

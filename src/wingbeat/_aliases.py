@@ -94,6 +94,7 @@ _NAME_MOVES = (
     # from, to, names; `*` is every public name
     ("apps.conditions", "_legacy.helpers", "PLAIN"),
     ("apps.knative.logs", "_legacy.logs", "SILENCE_SECONDS"),
+    ("cli.errors", "_legacy.commands", "pasted"),
     ("apps.knative.backend", "apps.knative.parts", "T"),
     ("apps.knative.backend", "_legacy.helpers", "LEAVE_SECONDS"),
     ("apps.knative.objects", "_legacy.kourier_server", "ingress_class"),

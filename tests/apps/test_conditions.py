@@ -95,12 +95,10 @@ def test_an_app_that_shall_be_stopped_is_told_as_stopped_whatever_still_runs(cas
 
 def test_whoever_reads_that_an_app_is_stopped_can_start_it_with_the_command_that_is_there():
     for app, arguments in (
-        (AppId("local", "default", "development", "web"), "web"),
+        (AppId("local", "default", "development", "web"), "web --project default --domain development"),
         (APP, "web --project p --domain d"),
     ):
-        assert (
-            judge(app, False, 1, seen()).message == f"stopped; start it with: flyte update app {arguments} --activate"
-        )
+        assert judge(app, False, 1, seen()).message == f"stopped; start it with: wingbeat apps start {arguments}"
 
 
 told = st.builds(Told, st.sampled_from(S.values()), st.sampled_from(Status.Substate.values()), st.text(max_size=3))

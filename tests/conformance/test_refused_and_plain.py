@@ -47,13 +47,13 @@ def test_a_type_without_a_plugin_runs_as_a_plain_task_with_a_warning(server, fol
 def test_a_connector_task_without_its_connector_says_to_start_one(server):
     seen = server.go("nestbox", "hatch", "--eggs", "3")
     assert seen["phase"] == "FAILED"
-    assert "'nest_box'" in str(seen["root"]) and "wingbeat up --connectors" in str(seen["root"])
+    assert "'nest_box'" in str(seen["root"]) and "server option --connectors" in str(seen["root"])
 
 
 def test_debugging_over_ssh_is_refused(server, folder):
     result = server.flyte("run", "--env", "_F_E_SSH=true", "plain.py", "main", cwd=folder, check=False)
     assert result.code != 0
-    assert "over SSH" in result.flat and "flyte run --tracked" in result.flat
+    assert "over SSH" in result.flat and "with --tracked" in result.flat
 
 
 @pytest.mark.parametrize("task", ["edit", "reuse"])

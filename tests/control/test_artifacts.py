@@ -129,7 +129,7 @@ async def test_who_repeats_a_request_gets_the_same_answer_and_who_sends_somethin
     assert await publish(plane, "model", "1") == first
     error = await refused(publish(plane, "model", "1", "s3://bucket/other"))
     assert error.code is Code.ALREADY_EXISTS
-    assert error.message.endswith("flyte get artifact model 1")
+    assert error.message.endswith("flyte get artifact model 1 --project default --domain development")
     assert (await plane.artifacts.get_artifact(GetArtifactRequest(name=named("model")))).artifact == first
 
 

@@ -142,14 +142,12 @@ async def test_an_empty_request_is_invalid(plane):
 async def test_a_missing_input_is_named(plane, make):
     error = await refused(plane.create("hello", inputs=make.inputs()))
     assert error.code is Code.INVALID_ARGUMENT
-    assert error.message == (
-        "task env.main is missing the required input 'n' (integer); pass it: flyte run ... main --n VALUE"
-    )
+    assert error.message == ("task env.main is missing the required input 'n' (integer); pass it with --n VALUE")
 
 
 async def test_an_unknown_input_is_named_with_those_there_are(plane, make):
     error = await refused(plane.create("hello", inputs=make.inputs(n=1, m=2)))
-    assert error.message == "task env.main has no input 'm'; its inputs are n, see: flyte run ... main --help"
+    assert error.message == "task env.main has no input 'm'; its inputs are n"
 
 
 @pytest.mark.parametrize(
@@ -329,7 +327,7 @@ async def test_raw_data_outside_of_the_storage_is_refused(plane, prefix):
     spec.raw_data_storage.raw_data_prefix = prefix
     error = await refused(plane.create("hello", run_spec=spec))
     assert error.code is Code.INVALID_ARGUMENT
-    assert prefix in error.message and "raw data path" in error.message and "wingbeat up --storage" in error.message
+    assert prefix in error.message and "raw data path" in error.message and "option --storage" in error.message
     spec.raw_data_storage.raw_data_prefix = plane.storage.join("mine")
     await plane.create("hello", run_spec=spec)
 

@@ -275,7 +275,7 @@ async def test_uploads_stay_within_the_folder_of_their_run(plane, folder):
 async def test_a_tracked_run_has_no_code_here_to_run_it_again_with(plane, begin):
     await begin("r1")
     again = RunSpec(relation=Relation(related_to=plane.run_id("r1"), relation_type=RelationType.RELATION_TYPE_RERUN))
-    with pytest.raises(ConnectError, match="flyte run FILE main"):
+    with pytest.raises(ConnectError, match="start the task main from there"):
         await plane.create("r2", run_spec=again)
     assert await runs(plane) == {"r1"}
 

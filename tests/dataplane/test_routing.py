@@ -146,7 +146,7 @@ async def test_a_stopped_app_says_so_and_is_not_woken(planes: Planes) -> None:
     async with httpx.AsyncClient() as client:
         outside = await client.get(f"{planes.path}/")
         assert (outside.status_code, outside.headers["x-flyte-app-state"]) == (404, "stopped")
-        assert "--activate" in outside.text
+        assert "wingbeat apps start" in outside.text
         inside = await client.get(f"{planes.internal}{HELLO_PATH}/")
         assert (inside.status_code, inside.headers["retry-after"]) == (503, "30")
     assert demand == []

@@ -29,7 +29,7 @@ def test_the_command_says_why_an_app_cannot_be_served(server, golden, name):
         result = server.flyte(*COMMANDS[name])
     assert result.code != 0
     # Before it stands what the client logs, with times.
-    result.out = [line for line in result.text.splitlines() if "flyte " in line][-1]
+    result.out = [line for line in result.text.splitlines() if "Error: " in line][-1]
     golden(name, result)
 
 

@@ -84,5 +84,5 @@ def test_a_task_in_a_container_sees_the_storage_its_variables_and_nothing_secret
 
 def test_docker_is_refused_secrets_as_files():
     place = Containers("docker", interpreter="python", storage="s3://bucket").place("image:1", "")
-    with pytest.raises(PermanentPluginError, match="wingbeat up --images podman"):
+    with pytest.raises(PermanentPluginError, match="server option --images podman"):
         place.within(launch(secret_files={"a": ""}))

@@ -63,7 +63,7 @@ def test_other_images_run_in_the_servers_own_python_and_say_so(image):
 def test_other_images_are_refused_where_the_setting_says_so(image):
     rule = resolve(image, msgspec.structs.replace(HERE, unknown="refuse"))
     assert isinstance(rule, Refused)
-    assert "wingbeat up --unknown-images own" in rule.message
+    assert "server option --unknown-images own" in rule.message
 
 
 def test_the_refusal_of_unknown_images_concerns_neither_environments_nor_the_default_image_nor_the_builder():

@@ -11,7 +11,6 @@ import pytest
 from packaging.requirements import Requirement
 
 from wingbeat import installation
-from wingbeat.cli.errors import pasted
 from wingbeat.images.resolve import MINIMUM_SDK
 
 ROOT = Path(__file__).parents[2]
@@ -45,7 +44,7 @@ def test_nothing_asks_a_package_index_for_wingbeat():
 def test_the_command_for_an_extra_installs_exactly_its_packages(extra, tmp_path):
     (tmp_path / "my env").mkdir()
     (tmp_path / "my env/pip").touch()
-    words = shlex.split(pasted(installation.extra_command(extra, tmp_path / "my env/python")))
+    words = shlex.split(installation.extra_command(extra, tmp_path / "my env/python"))
     assert words[:4] == [str(tmp_path / "my env/python"), "-m", "pip", "install"]
     declared = {Requirement(line.partition(";")[0]) for line in PROJECT["optional-dependencies"][extra]}
     assert set(map(Requirement, words[4:])) == declared

@@ -78,10 +78,10 @@ def test_shared_paths_are_read_only_unless_marked_and_belong_to_their_project(te
 
 
 def test_a_missing_path_or_port_names_the_setting(team, host, services):
-    assert "wingbeat up --share PATH" in run(team, "read", "--path", host / "unshared" / "file")
-    assert "wingbeat up --share PATH:rw" in run(team, "write", "--path", host / "datasets" / "file")
+    assert "server option --share PATH" in run(team, "read", "--path", host / "unshared" / "file")
+    assert "server option --share PATH:rw" in run(team, "write", "--path", host / "datasets" / "file")
     assert run(team, "fetch", "--url", f"http://localhost:{services[0]}/file") == "datasets"
-    assert "wingbeat up --share-port" in run(team, "fetch", "--url", f"http://localhost:{services[1]}/file")
+    assert "server option --share-port" in run(team, "fetch", "--url", f"http://localhost:{services[1]}/file")
 
 
 def test_a_task_reads_neither_keys_nor_another_projects_secrets_or_processes(team, host):

@@ -33,4 +33,4 @@ async def test_why_names_the_limit_only_for_a_parent_that_is_at_it(served, varia
     )
     why = (await get(served, "story"))["why"]
     assert why == (await get(served, "why"))["why"]
-    assert ("flyte run --env _F_P_CNC=" in why) == (f"at most {limit} children" in why) == bool(limit)
+    assert ("with --env _F_P_CNC=" in why) == (f"at most {limit} children" in why) == bool(limit)

@@ -10,6 +10,7 @@ from typing import Any
 from wingbeat.cli.cluster import cluster_settings
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.options import setting_options
+from wingbeat.sdk.commands import command
 from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.settings import Settings, SettingsError
 
@@ -35,3 +36,11 @@ def pod_settings(path: Path, usage: str) -> Any:
         return Settings.model_validate({"pods": path}).pod_file
     except SettingsError as error:
         raise CliError(str(error), usage, EXIT_USAGE) from None
+
+
+def pasted(line: str, *options: str | Path) -> str:
+    """A command line with its program as this shell finds it, and `options` for the program itself."""
+    name, _, others = line.partition(" ")
+    if name.startswith("'"):  # a quoted path, which must not be quoted again
+        return line
+    return " ".join(filter(None, (command(name, *options), others)))

@@ -45,7 +45,7 @@ def claim_label(c: Connection, app: AppId, *, free_before: int, internal: Intern
     if not claim(c, path_of(app), app, free_before=free_before):
         raise Taken(
             f"the address {path_of(app)} belongs to another app, or did until recently; choose another name for the "
-            "app, and deploy it again: flyte deploy ..."
+            "app, and deploy it again"
         )
     candidates = list(labels(app)) if internal is None else _discoverable_labels(c, app, internal)
     for label in candidates:
@@ -53,7 +53,7 @@ def claim_label(c: Connection, app: AppId, *, free_before: int, internal: Intern
             return label
     if internal is not None and not internal.alias:
         raise _internal_name_taken(app, internal)
-    raise Taken(f"all host name labels for the app {app} are in use; choose another name for it: flyte deploy ...")
+    raise Taken(f"all host name labels for the app {app} are in use; choose another name for it")
 
 
 def _discoverable_labels(c: Connection, app: AppId, internal: InternalName) -> list[str]:
@@ -65,7 +65,7 @@ def _discoverable_labels(c: Connection, app: AppId, internal: InternalName) -> l
     if any(map(is_alias, found)):
         raise InvalidRequest(
             f"the app name {app.name!r} has a form that is reserved for service discovery; choose one that does not "
-            "begin with 'app-', and deploy it again: flyte deploy ..."
+            "begin with 'app-', and deploy it again"
         )
     # DNS ignores case, so these have the same alias.
     twins = "project = ? AND domain = ? AND lower(name) = ?"
@@ -77,7 +77,7 @@ def _discoverable_labels(c: Connection, app: AppId, internal: InternalName) -> l
 def _internal_name_taken(app: AppId, internal: InternalName) -> Taken:
     return Taken(
         f"service discovery would look up the app {app.name!r} as {internal.name!r}, but that name belongs to another "
-        "app or its tag, or did until recently; choose another name for the app, and deploy it again: flyte deploy ..."
+        "app or its tag, or did until recently; choose another name for the app, and deploy it again"
     )
 
 
@@ -98,7 +98,7 @@ def claim_more(c: Connection, app: AppId, label: str, addresses: Iterable[str], 
         if not claim(c, address, app, free_before=free_before):
             raise Taken(
                 f"the host name {address!r} belongs to another app, or did until recently; choose another one for the "
-                f"app {app.name!r}, and deploy it again: flyte deploy ..."
+                f"app {app.name!r}, and deploy it again"
             )
     kept = [label, path_of(app), *wanted]
     marks = ", ".join("?" * len(kept))

@@ -35,6 +35,7 @@ from wingbeat.database import Connection, Database
 from wingbeat.database.paging import SortKey
 from wingbeat.execution.fields import carry_over
 from wingbeat.resources import normalize_org
+from wingbeat.sdk import advice
 
 
 def _status(name: str) -> int:
@@ -106,7 +107,7 @@ class AppApi(AppService):  # type: ignore[misc]
                 lambda c: find_owner(c, request.ingress.public_url, self._settings.addresses.base_domain)
             )
             if id is None or not caller().may(Role.VIEWER, id.project):
-                raise Missing(f"no app has the address {request.ingress.public_url[:200]!r}; see: flyte get app")
+                raise Missing(f"no app has the address {request.ingress.public_url[:200]!r}; {advice.LIST_ALL_APPS()}")
         else:
             id = specs.app_id(request.app_id)
         return GetResponse(app=self.render(await self._lifecycle.get(id)))

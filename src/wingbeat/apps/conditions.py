@@ -13,6 +13,7 @@ from flyteidl2.app.app_definition_pb2 import Status
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Observation, ReplicaState, RevisionPhase, RevisionStatus
 from wingbeat.plugins.common.pulls import with_build_advice
+from wingbeat.sdk import advice
 
 MAX_HISTORY = 50
 """Conditions kept for each app; the newest ones."""
@@ -92,8 +93,7 @@ def still_crashes(last: Condition, told: Told, revision: int, seen: Observation)
 def judge(app: AppId, running: bool, revision: int, seen: Observation) -> Told:
     """What to tell of the app, whose newest revision shall run, or which shall be stopped."""
     if not running:
-        start = f"flyte update app {app.for_flyte} --activate"
-        return Told(S.DEPLOYMENT_STATUS_STOPPED, message=f"stopped; start it with: {start}", note="")
+        return Told(S.DEPLOYMENT_STATUS_STOPPED, message=f"stopped; {advice.START_APP(app, app=app.name)}", note="")
     newest = next((r for r in seen.revisions if r.number == revision), None)
     # What is stopped or replaced is told of as such above; until it starts again there is nothing new to tell.
     if newest is None or newest.phase is RevisionPhase.RETIRED:

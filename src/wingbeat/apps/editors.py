@@ -14,7 +14,7 @@ from wingbeat.execution.debugging import editor_address, editor_password
 from wingbeat.resources import DEFAULT_ORG, ActionId, ActionPhase, PodRecord, RunId
 
 NAME_PREFIX, LABEL_PREFIX = "debug.", "debug--"
-ENDED = "This run has no debug session, or it has ended. Start one with: flyte run --debug ..."
+ENDED = "This run has no debug session, or it has ended. To get one, start a run with --debug."
 
 
 class Session(msgspec.Struct, frozen=True):

@@ -19,6 +19,7 @@ from wingbeat.control import Vault
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing
 from wingbeat.database import Connection, Database
+from wingbeat.sdk import advice
 
 ALL = AppId("", "", "", "")
 """Stands for every app."""
@@ -64,7 +65,7 @@ class Keys:
     async def delete(self, app: AppId, name: str) -> None:
         """Raises Missing."""
         if not await self._change(f"DELETE FROM app_keys WHERE {ONE} AND key_name = ?", (*columns(app), name)):
-            raise Missing(f"API key {name!r} not found; list keys with: wingbeat apps keys")
+            raise Missing(f"API key {name!r} not found; {advice.LIST_APP_KEYS()}")
 
     async def _change(self, sql: str, params: tuple[Any, ...]) -> int:
         def job(c: Connection) -> int:

@@ -24,12 +24,13 @@ from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, N
 from wingbeat.control.tenancy.projects import Projects, check_not_archived
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import to_micros
+from wingbeat.sdk import advice
 
 STARTING = Told(S.DEPLOYMENT_STATUS_PENDING, message="waiting to be started", note="")
 
 
 def missing_app(app: AppId) -> Missing:
-    return Missing(f"app {app.name!r} not found in {app.project}/{app.domain}; list apps with: flyte get app")
+    return Missing(f"app {app.name!r} not found in {app.project}/{app.domain}; {advice.LIST_APPS(app)}")
 
 
 class Deployment(msgspec.Struct, frozen=True, kw_only=True):
@@ -105,7 +106,7 @@ class Lifecycle:
             if wanted.expected != old.revision:
                 raise Overtaken(
                     f"the app {app.name!r} is now at revision {old.revision}, but this update is based on revision "
-                    f"{wanted.expected}; review it and try again: flyte get app {app.for_flyte}"
+                    f"{wanted.expected}; before you try again, {advice.INSPECT_APP(app, app=app.name)}"
                 )
         free_before = to_micros(at) - int(self._settings.quarantine_seconds * 1e6)
         if old is None:
@@ -232,7 +233,7 @@ class Lifecycle:
         ended. Raises Missing, NotNow."""
         record = await self.get(app)
         if not record.running:
-            raise NotNow(f"the app {app.name!r} is stopped; start it with: wingbeat apps start {app.for_wingbeat}")
+            raise NotNow(f"the app {app.name!r} is stopped; {advice.START_APP(app, app=app.name)}")
         await self._reconciler.ready()
         failed = record.status == S.DEPLOYMENT_STATUS_FAILED
         if failed and (await self._reconciler.look(app)).serving in (0, record.revision):

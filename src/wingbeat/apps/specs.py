@@ -28,6 +28,7 @@ from wingbeat.machine import impossible
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.common.secrets import placement
 from wingbeat.resources import normalize_org
+from wingbeat.sdk import advice
 
 MAX_NAME = 30
 MAX_REQUEST_SECONDS = 3600.0
@@ -67,12 +68,12 @@ def check_name(name: str) -> None:
     if len(name) > MAX_NAME:
         raise InvalidRequest(
             f"the app name {name[:60]!r} has {len(name)} characters; at most {MAX_NAME} are allowed: "
-            f"AppEnvironment(name={name[:MAX_NAME].rstrip('-')!r}, ...). Then deploy it again: flyte deploy ..."
+            f"AppEnvironment(name={name[:MAX_NAME].rstrip('-')!r}, ...). Then deploy it again"
         )
     if not _NAME.fullmatch(name):
         raise InvalidRequest(
             f"the app name {name!r} is not valid: use letters, digits and '-', with a letter or digit at both ends. "
-            "Then deploy it again: flyte deploy ..."
+            "Then deploy it again"
         )
 
 
@@ -84,7 +85,7 @@ def revision(
     try:
         return _revision(app, spec, settings, label, number, known)
     except (InvalidRequest, Unsupported) as error:
-        raise type(error)(f"{error}. Then deploy it again: flyte deploy ...") from None
+        raise type(error)(f"{error}. Then deploy it again") from None
 
 
 def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: int, known: bool) -> Revision:
@@ -250,7 +251,7 @@ def check_gpus(newest: Revision, others: Sequence[Revision], available: int) -> 
     needed = max(newest.gpus * newest.scale.minimum, newest.gpus + sum(other.gpus for other in others))
     if newest.gpus <= available < needed:
         app = newest.app
-        remedy = f"end its traffic split: wingbeat apps traffic {app.for_wingbeat} latest"
+        remedy = advice.END_SPLIT(app, app=app.name, revision="latest")
         raise InvalidRequest(
             f"the app {app.name!r} would need {needed} GPUs at once, but can get {available}, and replicas do not "
             f"share one; {remedy if others else 'lower the minimum: Scaling(replicas=(1, 1))'}"
@@ -279,8 +280,8 @@ def domain_refused(app: AppId, ingress: Any, settings: AppSettings) -> str:
         return ""
     there = f"it allows {', '.join(allowed)} and subdomains" if allowed else "it allows none"
     return (
-        f"this server does not let the app {app.name!r} use the custom domain {domain!r}: {there} "
-        f"(wingbeat {'serve' if settings.cluster else 'up'} --apps-own-domains)"
+        f"this server does not let the app {app.name!r} use the custom domain {domain!r}: {there} (see the server "
+        "option --apps-own-domains)"
     )
 
 
@@ -385,7 +386,7 @@ def _scale(app: AppId, config: Any, limit: int) -> Scale:
     if most < 1 or not 0 <= least <= most:
         raise InvalidRequest(
             f"the app {app.name!r} requests {least} to {most} replicas; at least one must be allowed, as in "
-            f"Scaling(replicas=(0, 1)); to stop the app: flyte update app {app.for_flyte} --deactivate"
+            "Scaling(replicas=(0, 1)); `wingbeat apps stop` stops an app"
         )
     idle = defaults.idle_seconds
     if config.HasField("scaledown_period"):

@@ -22,6 +22,7 @@ from wingbeat.apps.reconciler import AppReconciler
 from wingbeat.control.data.logs import in_batches
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import InvalidRequest, Missing
+from wingbeat.sdk import advice
 
 MAX_STREAMS = 100
 """Open at once, on this server."""
@@ -95,9 +96,7 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
         if replica and not count and replica not in {r.name for r in seen.replicas}:
             if part and [line async for line in self._backend.logs(app, replica=replica, tail=1)]:
                 return
-            raise Missing(
-                f"the app {app.name!r} has no replica {replica[:80]!r}; see: wingbeat apps logs {app.for_wingbeat}"
-            )
+            raise Missing(f"the app {app.name!r} has no replica {replica[:80]!r}; {advice.APP_LOG(app, app=app.name)}")
 
     async def _goes_on(self, app: AppId) -> bool:
         """Whether more lines can come."""

@@ -13,6 +13,7 @@ from wingbeat.auth.principal import Principal, Unauthenticated
 from wingbeat.auth.throttle import Throttle
 from wingbeat.auth.users import KEY_PREFIX, Key, Users, digest, key_id
 from wingbeat.execution.credentials import sign, verify
+from wingbeat.sdk import advice
 
 TOKEN_PREFIX = "wba_"
 TOKEN_SECONDS = 24 * 3600
@@ -58,14 +59,11 @@ class KeyLogin:
             self._throttle.check(address)
             self._throttle.failed(address)
             await self._audit.record("", address, "login", "denied", target=found[0].user if found else "")
-            raise Unauthenticated("the user name or key is wrong; ask an admin for a new key: wingbeat users add-key")
+            raise Unauthenticated(f"the user name or key is wrong; {advice.ASK_FOR_KEY(user='NAME')}")
         _check_active(found[0])
         return found[2]
 
 
 def _check_active(key: Key) -> None:
     if key.state != "active":
-        raise Unauthenticated(
-            f"the key {key.id} of {key.user} is {key.state}; ask an admin for a new one: wingbeat users add-key "
-            f"{key.user}"
-        )
+        raise Unauthenticated(f"the key {key.id} of {key.user} is {key.state}; {advice.ASK_FOR_KEY(user=key.user)}")

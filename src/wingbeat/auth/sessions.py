@@ -13,6 +13,7 @@ from wingbeat.auth.principal import Denied, Principal, Unauthenticated
 from wingbeat.auth.users import Key, User, UserError, Users, digest
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import from_micros
+from wingbeat.sdk import advice
 
 SESSION_PREFIX = "wbs_"
 SESSION_COOKIE = "__Host-wingbeat-session"
@@ -63,7 +64,7 @@ class Sessions:
         sql = "DELETE FROM sessions WHERE user_name = ? AND ? IN ('', substr(digest, 1, 12))"
         if count := await self._db.write(lambda c: c.execute(sql, (name, id))):
             return count
-        raise UserError(f"{name[:130]!r} has no such session; list sessions with: wingbeat users")
+        raise UserError(f"{name[:130]!r} has no such session; {advice.LIST_USERS()}")
 
     async def external_users(self) -> list[User]:
         """The identity provider's users that are logged in, with their sessions in place of keys."""

@@ -13,6 +13,7 @@ import msgspec
 from wingbeat.auth.principal import ALL_PROJECTS, Principal, Role
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import from_micros, to_micros
+from wingbeat.sdk import advice
 
 KEY_PREFIX = "wbk_"
 _NAME = re.compile(r"[A-Za-z0-9][-_.@+A-Za-z0-9]{0,127}")
@@ -71,7 +72,7 @@ class Users:
             if c.query("SELECT 1 FROM app_keys WHERE lower(key_name) = lower(?)", (name,)):
                 raise UserError(f"apps could not tell user {name!r} from the app key of that name; choose another name")
             if not c.execute("INSERT INTO users VALUES (?, ?) ON CONFLICT DO NOTHING", (name, _now())):
-                raise UserError(f"user {name!r} already exists; issue another key with: wingbeat users add-key {name}")
+                raise UserError(f"user {name!r} already exists; {advice.ADD_KEY(user=name)}")
             _set_roles(c, name, roles)
             return _add_key(c, name, expires_at)
 
@@ -133,14 +134,14 @@ def _key(id: str, user: str, created: int, expires: int | None, revoked: int | N
 
 def _check_user(c: Connection, name: str) -> None:
     if not c.query("SELECT 1 FROM users WHERE name = ?", (name,)):
-        raise UserError(f"user {name[:130]!r} not found; list users with: wingbeat users")
+        raise UserError(f"user {name[:130]!r} not found; {advice.LIST_USERS()}")
 
 
 def _set_roles(c: Connection, name: str, roles: Mapping[str, Role | None]) -> None:
     _check_user(c, name)
     for project, role in roles.items():
         if project != ALL_PROJECTS and not c.query("SELECT 1 FROM projects WHERE id = ?", (project,)):
-            raise UserError(f"project {project[:100]!r} not found; list projects with: flyte get project")
+            raise UserError(f"project {project[:100]!r} not found; {advice.LIST_PROJECTS()}")
         c.execute("DELETE FROM user_roles WHERE user_name = ? AND project = ?", (name, project))
         if role is not None:
             c.execute("INSERT INTO user_roles VALUES (?, ?, ?)", (name, project, str(role)))
@@ -159,5 +160,5 @@ def _revoke(c: Connection, name: str, id: str) -> int:
     _check_user(c, name)
     where, params = ("user_name = ? AND id = ?", [name, id]) if id else ("user_name = ?", [name])
     if id and not c.query(f"SELECT 1 FROM user_keys WHERE {where}", params):
-        raise UserError(f"user {name!r} has no key with the ID {id[:12]!r}; list keys with: wingbeat users")
+        raise UserError(f"user {name!r} has no key with the ID {id[:12]!r}; {advice.LIST_USERS()}")
     return c.execute(f"UPDATE user_keys SET revoked_at = ? WHERE {where} AND revoked_at IS NULL", [_now(), *params])

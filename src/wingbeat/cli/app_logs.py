@@ -9,6 +9,7 @@ from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.server import Server
 from wingbeat.cli.terminal import echo, style
 from wingbeat.plugins.common.quantities import parse_seconds
+from wingbeat.sdk.commands import command
 
 
 def parse_since(text: str) -> dt.datetime:
@@ -23,7 +24,7 @@ def parse_since(text: str) -> dt.datetime:
     except (ValueError, OverflowError):
         raise CliError(
             f"invalid --since {text!r}: expected a duration such as 10m or 2d, or a time such as 2026-05-01T14:30",
-            "wingbeat apps logs --help",
+            command("wingbeat", "apps", "logs", "--help"),
             EXIT_USAGE,
         ) from None
 

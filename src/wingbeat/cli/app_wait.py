@@ -59,7 +59,7 @@ class Wait:
     def _show(self, status: str) -> None:
         if status != self._shown:
             self._shown = status
-            echo(f"{full_name(self._identity)}: {status}", err=True)
+            echo(f"{full_name(self._identity)}: {self._server.adapted(status)}", err=True)
 
 
 def is_changing(app: Json) -> bool:
@@ -102,5 +102,5 @@ def deployment_result(server: Server, app: dict[str, str], seconds: float | None
         "serving": found["serving"],
         "url": found["url"],
         "browser_url": found["browser_url"],
-        "error": error,
+        "error": server.adapted(error),
     }

@@ -75,7 +75,7 @@ def _list(server: Server, output: str) -> None:
 
 def _table(server: Server, found: list[Json], *, hint: bool = True) -> str:
     if not found:
-        return "No apps yet. Serve one:\n  " + command("flyte", *server.client, "serve", "FILE.py", "ENV")
+        return "No apps yet. Serve one:\n  " + server.command("flyte", "serve", "FILE.py", "ENV")
     head = ("APP", "STATE", "REPLICAS", "REVISION", "REQUESTS", "LAST WAKE", "URL")
     rows = [
         (
@@ -96,16 +96,16 @@ def _table(server: Server, found: list[Json], *, hint: bool = True) -> str:
             _line(row, widths, fg="yellow" if warning and app["state"] != "failed" else _COLOURS.get(app["state"]))
         )
         if warning:
-            see = f"; see: wingbeat apps show {row[0]}" if hint else ""
+            see = f"; see: {server.command('wingbeat', 'apps', 'show', row[0])}" if hint else ""
             lines.append(style(f"  {warning} in the last hour{see}", fg="yellow"))
         if app["browser_url"] != app["url"]:
             lines.append(f"  in a browser: {app['browser_url']}")
-        lines += [f"  {line}" for line in app["note"].splitlines()]
+        lines += [f"  {line}" for line in server.adapted(app["note"]).splitlines()]
     if any(app["wants_auth"] and not app["asks_for_key"] for app in found):
         lines += [
             "",
             "Authentication is not enforced: apps with requires_auth are open to anyone who can reach their address.",
-            "To require API keys on one machine: wingbeat up --apps-auth on",
+            "To require API keys on one machine, use the server option --apps-auth on",
         ]
     return "\n".join(lines)
 
@@ -154,7 +154,7 @@ def _check_not_overtaken(server: Server, changed: Json, app: Json) -> None:
     else:
         return
     name = full_name(app["app"])
-    show = command("wingbeat", "apps", "show", name, *server.options)
+    show = server.command("wingbeat", "apps", "show", name)
     raise CliError(f"the change of {name} did not finish, because another command has {other}", show, EXIT_FAILED)
 
 
@@ -164,9 +164,10 @@ def _say(server: Server, changed: Json) -> None:
     _check_not_overtaken(server, changed, app)
     if is_changing(app):
         name = full_name(app["app"])
-        logs = command("wingbeat", "apps", "logs", name, *server.options)
-        raise CliError(f"{name} has not finished after {WAIT_LIMIT}: {status_text(app)}", logs, EXIT_FAILED)
-    more = f": {app['note']}" if app["note"] else ""
+        logs = server.command("wingbeat", "apps", "logs", name)
+        status = server.adapted(status_text(app))
+        raise CliError(f"{name} has not finished after {WAIT_LIMIT}: {status}", logs, EXIT_FAILED)
+    more = f": {server.adapted(app['note'])}" if app["note"] else ""
     failed = app["state"] == "failed"
     state = "has failed" if failed else f"is {app['state']}"
     echo(f"{full_name(app['app'])} {state} at revision {app['revision']}{more}")
@@ -187,7 +188,7 @@ def wait(server: Server, app: str, timeout: str, as_json: bool) -> None:
     try:
         seconds = parse_seconds(timeout)
     except ValueError as error:
-        raise CliError(f"--timeout: {error}", "wingbeat apps wait --help", EXIT_USAGE) from None
+        raise CliError(f"--timeout: {error}", command("wingbeat", "apps", "wait", "--help"), EXIT_USAGE) from None
     result = deployment_result(server, server.identity(app), seconds or None)
     name = result["app"]
     if as_json:
@@ -195,7 +196,7 @@ def wait(server: Server, app: str, timeout: str, as_json: bool) -> None:
     elif result["succeeded"]:
         echo(f"{name} is {result['state']} at revision {result['revision']}: {result['url']}")
     if not result["succeeded"]:
-        raise CliError(result["error"], command("wingbeat", "apps", "logs", name, *server.options), EXIT_FAILED)
+        raise CliError(result["error"], server.command("wingbeat", "apps", "logs", name), EXIT_FAILED)
 
 
 @apps.command()
@@ -230,8 +231,8 @@ def restart(server: Server, app: str) -> None:
     _check_not_overtaken(server, changed, found)
     name, kept = full_name(found["app"]), ", so the old ones keep serving" if found["replicas"] else ""
     if failure := found["restart_failure"]:
-        logs = command("wingbeat", "apps", "logs", name, *server.options)
-        raise CliError(f"the new replicas of {name} did not start{kept}: {failure}", logs)
+        logs = server.command("wingbeat", "apps", "logs", name)
+        raise CliError(f"the new replicas of {name} did not start{kept}: {server.adapted(failure)}", logs)
     if found["state"] == "failed" and found["replicas"]:
         echo(f"{name} was restarted at revision {found['serving']}; revision {found['revision']} has failed")
     else:
@@ -281,7 +282,8 @@ def traffic(server: Server, app: str, parts: tuple[str, ...], tags: tuple[str, .
         for tag, url in part["tags"].items():
             echo(f"  {tag}  {url or 'has no URL on this server'}")
     if found["state"] == "failed":
-        echo(f"Warning: revision {found['revision']} has failed; see: wingbeat apps logs {app}", err=True)
+        logs = server.command("wingbeat", "apps", "logs", app)
+        echo(f"Warning: revision {found['revision']} has failed; see: {logs}", err=True)
     elif found["state"] in ("waiting", "starting") and found["serving"] not in (0, found["revision"]):
         echo(f"Revision {found['revision']} is {found['state']}, and gets its share once it is ready.", err=True)
 
@@ -289,7 +291,7 @@ def traffic(server: Server, app: str, parts: tuple[str, ...], tags: tuple[str, .
 def _numbers(text: str, form: str) -> tuple[int, int]:
     revision, _, percent = text.partition("=")
     if not (revision.isdecimal() and percent.isdecimal()):
-        raise CliError(f"invalid argument {text!r}: expected {form}", "wingbeat apps traffic --help")
+        raise CliError(f"invalid argument {text!r}: expected {form}", command("wingbeat", "apps", "traffic", "--help"))
     return int(revision), int(percent)
 
 
@@ -350,7 +352,8 @@ def keys(server: Server) -> None:
     """List, add or remove API keys for apps that require authentication."""
     found = server.ask("keys")
     if not found:
-        echo("No API keys yet. Create one for all apps:\n  wingbeat apps keys add NAME")
+        add = server.command("wingbeat", "apps", "keys", "add", "NAME")
+        echo(f"No API keys yet. Create one for all apps:\n  {add}")
     for key in found:
         opens = server.name({**key, "name": key["app"]}) if key["app"] else "every app"
         echo(f"{key['name']}  valid for {opens}, created by {key['created_by']}, {_ago(key['created_at'])}")

@@ -15,12 +15,12 @@ from wingbeat.cli.options import output_option
 from wingbeat.cli.server import Json, Server, Unreachable, chosen_server, domain_option, server_options
 from wingbeat.cli.tables import table, zoned_time
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.commands import command
 from wingbeat.text import safe
 
 POLL_SECONDS = 1.0
 RECONNECT_SECONDS = 300.0
 _STATES = ("succeeded", "failed", "skipped", "cancelled", "pruned", "running", "pending")
-_EXAMPLE = "wingbeat backfill nightly --from 2026-01-01 --to 2026-01-31 --dry-run"
 
 
 @click.command()
@@ -59,12 +59,13 @@ def backfill(
     The server starts the runs, so a backfill continues after Ctrl-C and after a restart. Exit code 1: a run failed,
     or the backfill did not finish.
     """
+    see_help = command("wingbeat", "backfill", "--help")
     if sum(each is not None for each in (trigger, watch, cancel)) > 1:
-        raise CliError("give only one of TRIGGER, --watch and --cancel", _EXAMPLE, EXIT_USAGE)
+        raise CliError("give only one of TRIGGER, --watch and --cancel", see_help, EXIT_USAGE)
     if (watch or cancel) and (start or end or skip_succeeded or dry_run):
-        raise CliError("--watch and --cancel take no range and no --dry-run", "wingbeat backfill", EXIT_USAGE)
+        raise CliError("--watch and --cancel take no range and no --dry-run", see_help, EXIT_USAGE)
     if (trigger is not None or start or end or skip_succeeded or dry_run) and not (trigger and start):
-        raise CliError("a backfill needs a trigger and --from", _EXAMPLE, EXIT_USAGE)
+        raise CliError("a backfill needs a trigger and --from", see_help, EXIT_USAGE)
     server = chosen_server(values)
     scope = {"project": server.project, "domain": server.domain}
     if (trigger and not dry_run) or cancel:
@@ -139,7 +140,7 @@ def _plan(found: Json) -> str:
 
 
 def _result(found: Json, server: Server) -> str:
-    lines = [f"{found['state'].capitalize()}: {_progress(found)}.", safe(found["error"])]
+    lines = [f"{found['state'].capitalize()}: {_progress(found)}.", safe(server.adapted(found["error"]))]
     lines += [f"  {_time(found, each['due'])} failed in run {each['run']}" for each in found["times"]]
     if found["times"] or found["error"]:
         lines.append("To retry the times that have not succeeded, repeat the backfill with --skip-succeeded.")
@@ -148,7 +149,8 @@ def _result(found: Json, server: Server) -> str:
 
 def _listing(backfills: list[Json], server: Server) -> str:
     if not backfills:
-        return f"{server.none_found('backfills yet')}\nPlan one:\n  {_EXAMPLE}"
+        plan = server.command("wingbeat", "backfill", "TRIGGER", "--from", "DATE", "--dry-run")
+        return f"{server.none_found('backfills yet')}\nPlan one:\n  {plan}"
     rows = [
         (x["id"], f"{x['task']}/{x['trigger']}", _time(x, x["first"]), _time(x, x["last"]), x["state"], _progress(x))
         for x in backfills

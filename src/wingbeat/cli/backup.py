@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,8 +14,9 @@ from wingbeat.backup import BackupError
 from wingbeat.backup.locations import last_used
 from wingbeat.cli.errors import CliError, check_database_driver, explained
 from wingbeat.cli.exposure import warn_of_keys
-from wingbeat.cli.options import setting_options, settings_of
+from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk import commands
 from wingbeat.sdk.walker import printable
 from wingbeat.server.config.quantities import format_size
 
@@ -56,10 +56,11 @@ def backup(file: Path, force: bool, compression: int, without_storage: bool = Fa
     if not manifest.has_storage:
         echo(f"Warning: the objects in {manifest.storage} are not included. Back them up separately.", err=True)
     if unreadable:
+        same_folder = as_arguments({name: values[name] for name in ("config", "data_dir")})
         raise CliError(
             f"the backup lacks the files and folders that could not be read ({len(unreadable)}). Give them to the "
             "server's user, or prune their runs",
-            f"wingbeat backup --force {shlex.quote(str(file))}",
+            commands.command("wingbeat", "backup", "--force", file, *same_folder),
         )
 
 
@@ -71,6 +72,6 @@ def reported(command: str, failure: str, data_dir: Path) -> Iterator[None]:
         with explained(data_dir):
             yield
     except (BackupError, OSError) as error:
-        raise CliError(f"{failure}: {error}", f"wingbeat {command} --help") from error
+        raise CliError(f"{failure}: {error}", commands.command("wingbeat", command, "--help")) from error
     finally:
         signal.signal(signal.SIGTERM, previous)

@@ -24,6 +24,7 @@ from wingbeat.cli.expiry import expiry_of
 from wingbeat.cli.findings import Finding as Finding
 from wingbeat.cli.findings import Level as Level
 from wingbeat.cli.interpreter import look_at, package_version
+from wingbeat.cli.retrying import up_with
 from wingbeat.cli.running import data_dir_option
 from wingbeat.cli.sdk_features import ProbeFailed, built_environments, feature_problems
 from wingbeat.cli.served_settings import as_served
@@ -55,7 +56,8 @@ def _certificates(settings: Settings) -> Iterator[Finding]:
     previous = expiry_of(settings.data_dir / "auth" / "authority-previous.pem")
     if previous and now < previous < now + dt.timedelta(days=400) and settings.tls in ("", "local"):
         detail = f"the local CA was renewed; clients that were set up before cannot connect after {previous.date()}"
-        yield Finding("certificate", Level.WARN, detail, "give them a new folder: wingbeat users add-key NAME")
+        add_key = command("wingbeat", "users", "add-key", "NAME", *data_dir_option(DataFolder(settings.data_dir)))
+        yield Finding("certificate", Level.WARN, detail, f"give them a new folder: {add_key}")
 
 
 def _app_proxy(settings: Settings) -> Iterator[Finding]:
@@ -77,7 +79,7 @@ def _project(settings: Settings) -> Iterator[Finding]:
         return
     if SHADOWING_CONFIG.exists():
         detail = f"flyte reads ./{SHADOWING_CONFIG} instead of {PROJECT_CONFIG}"
-        yield Finding("project", Level.WARN, detail, f"rename it, or use flyte --config {PROJECT_CONFIG}")
+        yield Finding("project", Level.WARN, detail, f"rename it, or pass --config {PROJECT_CONFIG} to `flyte`")
     elif endpoint != (wanted := configured_endpoint(folder.client_config) if info.client_url else info.endpoint):
         todo = f"to use this server: {command('wingbeat', 'init', '--force', *data_dir_option(folder))}"
         yield Finding("project", Level.WARN, f"{PROJECT_CONFIG} points to {endpoint}, not {wanted}", todo)
@@ -93,7 +95,7 @@ def _port(settings: Settings) -> Iterator[Finding]:
     try:
         free = port_is_free(settings.host, port)
     except AddressUnusable as error:
-        yield Finding("port", Level.FAIL, str(error), "wingbeat up --host 127.0.0.1")
+        yield Finding("port", Level.FAIL, str(error), up_with("--host", "127.0.0.1"))
         return
     if free:
         yield Finding("port", Level.OK, f"{port} on {settings.host} is free")

@@ -14,6 +14,7 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, explained
 from wingbeat.cli.options import Decorator, settings_of
 from wingbeat.installation import extra_command
+from wingbeat.sdk.commands import command
 from wingbeat.server.config.quantities import parse_addresses
 from wingbeat.server.config.settings import Settings
 
@@ -50,9 +51,9 @@ def cluster_settings(values: dict[str, Any], server: str) -> Iterator[Settings]:
             configure_logging(settings.log_level, settings.log_format)
             yield settings
         except StorageUnavailable as error:
-            raise CliError(str(error), f"wingbeat {server} --help", EXIT_USAGE) from error
+            raise CliError(str(error), command("wingbeat", server, "--help"), EXIT_USAGE) from error
         except NotInstalled as error:
-            raise CliError(str(error), "wingbeat manifests --help") from error
+            raise CliError(str(error), command("wingbeat", "manifests", "--help")) from error
         except CredentialsError as error:
             raise CliError(str(error), "kubectl config get-contexts", EXIT_USAGE) from error
         except Unreachable as error:

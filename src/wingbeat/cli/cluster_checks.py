@@ -81,7 +81,7 @@ class ClusterChecks:
         self._flyte(("run",), f"--name={run.name}", _PROGRAM, "main")
         client, headers = RunServiceClientSync(self._server.endpoint), self._server.headers
         request = GetActionDetailsRequest(action_id=ActionIdentifier(run=run, name="a0"))
-        why = command("wingbeat", "why", run.name, "--project", run.project, "--domain", run.domain)
+        why = self._server.command("wingbeat", "why", run.name, "--project", run.project, "--domain", run.domain)
         deadline = time.monotonic() + self._timeout
         while True:
             details = client.get_action_details(request, headers=headers).details

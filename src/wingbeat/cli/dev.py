@@ -53,7 +53,7 @@ def dev(arguments: tuple[str, ...], manual: bool, **values: Any) -> None:
     file = Path(arguments[0])
     if not file.is_file() or file.suffix != ".py":
         problem = "is not a Python file" if file.exists() else "does not exist"
-        raise CliError(f"{file} {problem}", "wingbeat dev --help", EXIT_USAGE)
+        raise CliError(f"{file} {problem}", command("wingbeat", "dev", "--help"), EXIT_USAGE)
     if len(arguments) == 1:
         raise CliError("name a task to run", command("wingbeat", "run", file, "--help"), EXIT_USAGE)
     if arguments[-1] == "--help":
@@ -69,6 +69,6 @@ def dev(arguments: tuple[str, ...], manual: bool, **values: Any) -> None:
         sdk = forking.Preloaded([*resident.LATE_IMPORTS, "wingbeat.sdk.following.live"])
     except forking.Unforkable as error:
         message = f"the installed SDK does not fit `wingbeat dev`: {error}. Use `wingbeat run --recover`"
-        raise CliError(message, "wingbeat doctor") from None
+        raise CliError(message, command("wingbeat", "doctor")) from None
     gc.freeze()
     sys.exit(DevLoop(Workflow(sdk, values, arguments), keyboard, manual=manual).run())

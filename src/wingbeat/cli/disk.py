@@ -8,6 +8,7 @@ from pathlib import Path
 import psutil
 
 from wingbeat.cli.errors import CliError, command, existing, other_folder
+from wingbeat.cli.retrying import up_with
 from wingbeat.server.config.quantities import format_size
 from wingbeat.server.config.reserve import ROOM, Reserve
 from wingbeat.server.config.settings import Settings
@@ -53,7 +54,7 @@ def check_disk(settings: Settings) -> None:
     if kind in NETWORK and not settings.database.startswith("postgres"):
         raise CliError(
             f"the data folder {folder} is on a network file system ({kind}), which would corrupt the database",
-            command("wingbeat", "up", "--data-dir", other_folder(folder)),
+            up_with("--data-dir", other_folder(folder)),
         )
     Reserve(folder).make_room()
     free = free_space(folder)

@@ -53,7 +53,7 @@ def doctor(output: str, endpoint: str | None, timeout: float, **values: Any) -> 
             todo = "for `wingbeat serve`, retry as an admin"
             if isinstance(error, NotFound):
                 detail = f"only this machine was checked; {url} responds, but is checked on its own host"
-                todo = "to test your login: flyte get project"
+                todo = f"to test your login: {server.command('flyte', 'get', 'project')}"
             findings.append(Finding("cluster", Level.WARN, detail, todo))
         else:
             from wingbeat.cli.cluster_checks import ClusterChecks

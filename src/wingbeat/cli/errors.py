@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import importlib.util
 import re
-import shlex
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from wingbeat._aliases import forward_attributes
+from wingbeat.cli.retrying import up_with
 from wingbeat.cli.terminal import echo, style
+from wingbeat.sdk.commands import command as command
 from wingbeat.sdk.following.source import RequestError
-from wingbeat.sdk.programs import program
 
 if TYPE_CHECKING:
     from wingbeat.server.ownership.record import Owner
@@ -25,6 +26,7 @@ EXIT_NOT_RUNNING = 3
 """No server is running, or nothing listens at its endpoint."""
 EXIT_NOT_OWNER = 4
 """Another installation owns the database or the storage."""
+_FOR_ONE_MACHINE = re.compile(r"wingbeat'? (up|doctor)")
 
 
 class CliError(RequestError):
@@ -37,26 +39,12 @@ class CliError(RequestError):
 
     @property
     def advice(self) -> str:
-        return pasted(self.next_command) if self.next_command else ""
+        return self.next_command
 
     def show(self) -> None:
         echo(f"{style('Error:', fg='red', bold=True)} {self.message}", err=True)
         if self.next_command:
             echo(f"{style('Next: ', bold=True)} {self.advice}", err=True)
-
-
-def command(*words: str | Path) -> str:
-    """A command line that can be pasted."""
-    first, *others = (str(word) for word in words)
-    return shlex.join([program(first), *others])
-
-
-def pasted(line: str, *options: str | Path) -> str:
-    """A command line with its program as this shell finds it, and `options` for the program itself."""
-    name, _, others = line.partition(" ")
-    if name.startswith("'"):  # a quoted path, which must not be quoted again
-        return line
-    return " ".join(filter(None, (command(name, *options), others)))
 
 
 def check_database_driver(database: str) -> None:
@@ -78,8 +66,8 @@ def explained(data_dir: Path, server: str = "up") -> Iterator[None]:
         found = _explain(error, data_dir)
         if found is None:
             raise
-        if server != "up" and re.search(r"wingbeat'? (up|doctor)", found.next_command):
-            found.next_command = f"wingbeat {server} --help"
+        if server != "up" and _FOR_ONE_MACHINE.search(found.next_command):
+            found.next_command = command("wingbeat", server, "--help")
         raise found from error
 
 
@@ -89,10 +77,10 @@ def _explain(error: Exception, data_dir: Path) -> CliError | None:
     from wingbeat.server.config.settings import SettingsError
     from wingbeat.server.local.folder import AddressUnusable, FolderError, FolderFull, FolderNotWritable, NewerFolder
 
-    elsewhere = command("wingbeat", "up", "--data-dir", other_folder(data_dir))
+    elsewhere = up_with("--data-dir", other_folder(data_dir))
     doctor = command("wingbeat", "doctor", "--data-dir", data_dir)
     if isinstance(error, SettingsError):
-        return CliError(str(error), "wingbeat up --help", EXIT_USAGE)
+        return CliError(str(error), command("wingbeat", "up", "--help"), EXIT_USAGE)
     if isinstance(error, NewerFolder):
         return CliError(str(error), upgrade_command())
     if isinstance(error, FolderFull):
@@ -109,7 +97,7 @@ def _explain(error: Exception, data_dir: Path) -> CliError | None:
 
     if isinstance(error, (ListenRefused, AddressUnusable)):
         setting = getattr(error, "setting", "host")
-        return CliError(str(error), f"wingbeat up --{setting} 127.0.0.1", EXIT_USAGE)
+        return CliError(str(error), up_with(f"--{setting}", "127.0.0.1"), EXIT_USAGE)
 
     from wingbeat.database import CorruptDatabase, DatabaseUnavailable, NewerDatabase
     from wingbeat.storage import StorageFull, StorageUnavailable, StorageUnusable
@@ -130,7 +118,7 @@ def _explain(error: Exception, data_dir: Path) -> CliError | None:
     if isinstance(error, (DatabaseUnavailable, StorageUnavailable)):
         return CliError(str(error), doctor)
     if type(error).__name__ == "PortTaken":
-        return CliError(str(error), "wingbeat up")
+        return CliError(str(error), up_with())
 
     from wingbeat.plugins.loading import BrokenPlugin
     from wingbeat.plugins.registry import UnknownPlugin
@@ -165,3 +153,6 @@ def other_folder(data_dir: Path) -> Path:
     """A data folder to suggest where this one does not do."""
     home = Path.home() / ".local" / "share" / "wingbeat"
     return home if home != data_dir else Path(f"/var/tmp/wingbeat-{Path.home().name}")
+
+
+forward_attributes(__name__)

@@ -43,7 +43,7 @@ def list_images(output: str, **values: Any) -> None:
         return
     if not found:
         echo(f"No image has been built yet (data folder {settings.data_dir}).")
-        echo("To build one, run a task whose image has layers: flyte run ...")
+        echo("To build one, run a task whose image has layers.")
         return
     rows = [
         (
@@ -144,7 +144,9 @@ def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, ou
         age = dt.timedelta(seconds=parse_seconds(older_than))
         most = parse_size(keep) if keep is not None else None
     except (ValueError, OverflowError) as error:
-        raise CliError(f"invalid duration or size: {error}", "wingbeat images prune --help", EXIT_USAGE) from None
+        raise CliError(
+            f"invalid duration or size: {error}", command("wingbeat", "images", "prune", "--help"), EXIT_USAGE
+        ) from None
     refuse_images_of_others(settings)
     store = _store(settings)
     if store is None:

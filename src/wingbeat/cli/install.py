@@ -45,7 +45,7 @@ ADD_ADMIN = (
     "cd /tmp && wingbeat users add admin --role admin --endpoint http://127.0.0.1:8090 >&2 && "
     "tar -c --remove-files wingbeat-admin"
 )
-_HELP = "wingbeat install --help"
+_HELP = command("wingbeat", "install", "--help")
 _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 
+from wingbeat.cli.retrying import up_with
 from wingbeat.installation import extra_command
 
 _PROGRAM = """
@@ -51,7 +52,7 @@ def look_at(path: Path) -> TaskPython:
     else:
         if not path.is_file() or not os.access(path, os.X_OK):
             return TaskPython(
-                path, problem=f"Python interpreter not found at {path}", remedy=f"wingbeat up --python {sys.executable}"
+                path, problem=f"Python interpreter not found at {path}", remedy=up_with("--python", sys.executable)
             )
         try:
             # From the root folder, so that no file of the user's is taken for a module.
@@ -61,7 +62,7 @@ def look_at(path: Path) -> TaskPython:
             return TaskPython(
                 path,
                 problem=f"{path} is not a working Python interpreter: {error}",
-                remedy=f"wingbeat up --python {sys.executable}",
+                remedy=up_with("--python", sys.executable),
             )
     if tuple(int(part) for part in version.split(".")[:2]) < (3, 10):
         return TaskPython(

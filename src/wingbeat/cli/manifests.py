@@ -12,6 +12,7 @@ import yaml  # type: ignore[import-untyped]
 from wingbeat.cli.cluster import check_packages, checking, connector_addresses
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.commands import command
 from wingbeat.text import read_text
 
 
@@ -77,7 +78,7 @@ def manifests(
     try:
         objects = check_values(given, namespace, pods)
     except ValueError as error:
-        raise CliError(str(error), "wingbeat manifests --help", EXIT_USAGE) from None
+        raise CliError(str(error), command("wingbeat", "manifests", "--help"), EXIT_USAGE) from None
     if folder is None:
         echo(yaml.safe_dump_all(objects, sort_keys=False), nl=False)
         return

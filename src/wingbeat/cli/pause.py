@@ -11,6 +11,7 @@ from wingbeat.cli.pausing import as_json, change, list_pauses, target_options
 from wingbeat.cli.server import chosen_server
 from wingbeat.cli.tables import table, utc_time
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.commands import command
 from wingbeat.text import encodable
 
 
@@ -24,7 +25,9 @@ def pause(reason: str, listing: bool, **values: Any) -> None:
         change("pause", values, encodable(reason))
         return
     if reason or values["whole_server"] or values["run"] is not None or values["queue"] is not None:
-        raise CliError("--list takes no run, --queue, --server or --reason", "wingbeat pause --list", EXIT_USAGE)
+        raise CliError(
+            "--list takes no run, --queue, --server or --reason", command("wingbeat", "pause", "--help"), EXIT_USAGE
+        )
     pauses = list_pauses(chosen_server(values))
     rows = [(each.target, utc_time(each.since.isoformat()), each.by or "-", each.reason) for each in pauses]
     text = table(("PAUSED", "SINCE", "BY", "REASON"), rows) if rows else "Nothing is paused."

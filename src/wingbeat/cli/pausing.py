@@ -12,7 +12,7 @@ from typing import Any
 import click
 import msgspec
 
-from wingbeat.cli.errors import EXIT_USAGE, CliError, pasted
+from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.options import output_option
 from wingbeat.cli.running import PAUSES_PATH
 from wingbeat.cli.server import NotFound, Server, chosen_server, domain_option, server_options
@@ -73,7 +73,7 @@ def change(verb: str, values: dict[str, Any], reason: str = "") -> None:
     also = "Also paused:" if verb == "pause" else "Still held by the pause of"
     lines += [f"{also} {each.description}" for each in result.holding if each is not own]
     if following := own or next(iter(result.holding), None):
-        lines.append(f"To resume: {pasted(following.resume_command)} {shlex.join(server.options)}".rstrip())
+        lines.append(f"To resume: {server.selection.on_server(*shlex.split(following.resume_command))}")
     echo("\n".join(map(safe, lines)))
 
 
@@ -88,7 +88,7 @@ def _check_target(verb: str, run: str | None, queue: str | None, whole_server: b
         message = f"invalid run {run[:100]!r}: use RUN or PROJECT/DOMAIN/RUN. A pause covers all actions of a run"
     else:
         return
-    raise CliError(message, f"wingbeat {verb} --help", EXIT_USAGE)
+    raise CliError(message, command("wingbeat", verb, "--help"), EXIT_USAGE)
 
 
 def list_pauses(server: Server) -> list[Pause]:

@@ -15,6 +15,7 @@ from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.manifests import read_values
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.commands import command
 
 _values = click.option(
     "--values",
@@ -66,4 +67,4 @@ def _loaded(path: Path, **arguments: str) -> Iterator[tuple[Any, Any]]:
         origins = dict.fromkeys(values.settings, "`settings`") | dict.fromkeys(arguments, "the command line")
         yield values, validated(values.settings | arguments, origins)
     except (ValueError, SettingsError) as error:
-        raise CliError(str(error), "wingbeat projects --help", EXIT_USAGE) from None
+        raise CliError(str(error), command("wingbeat", "projects", "--help"), EXIT_USAGE) from None

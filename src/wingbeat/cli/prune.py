@@ -14,6 +14,7 @@ from wingbeat.cli.server import Server
 from wingbeat.cli.target import configured_elsewhere
 from wingbeat.cli.terminal import echo
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.sdk.commands import command
 from wingbeat.server.config.quantities import format_size, parse_seconds
 
 KINDS = ("runs", "data", "logs", "uploads")
@@ -69,7 +70,7 @@ def prune(
     try:
         age = parse_seconds(older_than or ("0" if runs else "30d"))
     except ValueError as error:
-        raise CliError(str(error), "wingbeat prune --older-than 30d --dry-run", EXIT_USAGE) from None
+        raise CliError(str(error), command("wingbeat", "prune", "--help"), EXIT_USAGE) from None
     if not (values["endpoint"] or values["data_dir"]) and (remote := os.environ.get("WINGBEAT_ENDPOINT")):
         echo(f"Warning: prune ignores WINGBEAT_ENDPOINT. To prune that server, add --endpoint {remote}", err=True)
     elif not (values["endpoint"] or values["data_dir"]) and (other := configured_elsewhere(values)):
@@ -89,7 +90,7 @@ def prune(
 
     if output == "json":
         echo(json.dumps(done := ask(dry_run), indent=2))
-        _check_failures(done)
+        _check_failures(server, done)
         return
     planned = ask(True)
     if warning := planned.get("warning"):
@@ -111,13 +112,15 @@ def prune(
     done = ask(False)
     rows, total = _rows(done)
     echo("\n".join(["Removed:", *rows, f"Freed {format_size(total)}."]))
-    _check_failures(done)
+    _check_failures(server, done)
 
 
-def _check_failures(pruned: Any) -> None:
+def _check_failures(server: Server, pruned: Any) -> None:
     if failures := pruned.get("failures"):
         lines = "".join(f"\n  {failure}" for failure in failures[:20])
-        raise CliError(f"some files remain. Remove them as their owner, or as root:{lines}", "wingbeat usage")
+        raise CliError(
+            f"some files remain. Remove them as their owner, or as root:{lines}", server.command("wingbeat", "usage")
+        )
 
 
 def _rows(pruned: Any) -> tuple[list[str], int]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Sequence
 
 import click
@@ -79,7 +78,8 @@ class ShortageReport:
             return []
 
     def _text(self, shortage: Shortage, declared: Declarations) -> str:
-        text = f"environment {shortage.environment} cannot start as declared. {shortage.message}"
+        reason = self._connection.server.adapted(shortage.message)
+        text = f"environment {shortage.environment} cannot start as declared. {reason}"
         if shortage.kind == "secret":
             who = "create it" if shortage.may_create else "ask an admin to create it"
             return f"{text}; {who}: {self._create_secret(shortage.secret)}"
@@ -90,11 +90,11 @@ class ShortageReport:
     def _create_secret(self, name: str) -> str:
         """Always with a scope: without one, `flyte` creates a global secret, whatever its configuration says."""
         scope = ("--project", self._project, "--domain", self._domain)
-        return command("flyte", *self._connection.server.client, "create", "secret", name, *scope)
+        return self._connection.server.command("flyte", "create", "secret", name, *scope)
 
     def _cap(self, declared: Declarations) -> str:
         """Reports mask the run's secrets, which only the server knows. So values that may hold one are not repeated."""
         has_values = len(self._repeat) > len(self._connection.options) + 2
         if (declared.have_secrets and has_values) or not all(word.isprintable() for word in self._repeat):
             return f"add {CAP_RESOURCES} after `wingbeat {self._verb}`"
-        return f"run: {command('wingbeat', self._verb, CAP_RESOURCES)} {shlex.join(self._repeat)}"
+        return f"run: {command('wingbeat', self._verb, CAP_RESOURCES, *self._repeat)}"

@@ -37,7 +37,9 @@ def reset(yes: bool, everything: bool = False, **values: Any) -> None:
         echo(f"The data folder {folder.path} does not exist: nothing to remove.")
         return
     if not folder.is_ours():
-        raise CliError(f"{folder.path} is not a Wingbeat data folder; nothing was removed", "wingbeat config")
+        raise CliError(
+            f"{folder.path} is not a Wingbeat data folder; nothing was removed", command("wingbeat", "config")
+        )
     with explained(folder.path):
         held = folder.lock()
     if held is None:

@@ -51,7 +51,7 @@ def restore(file: Path, database: str, check: bool, storage_folder: Path | None 
             return
         if database and sqlite_path(database):
             message = "--database and WINGBEAT_DATABASE take a postgresql:// URL here; leave them out for SQLite"
-            raise CliError(message, "wingbeat restore --help", EXIT_USAGE)
+            raise CliError(message, command("wingbeat", "restore", "--help"), EXIT_USAGE)
         check_database_driver(database)
         manifest, storage = restore_to(file, folder, database, storage=storage_folder, slurm=_uses_slurm(values))
     engine = "PostgreSQL" if database else "SQLite"
@@ -67,7 +67,7 @@ def restore(file: Path, database: str, check: bool, storage_folder: Path | None 
         echo(f"Warning: {_OLD_JOBS}", err=True)
     warn_of_keys(file, "It holds the server's keys, as does an old data folder: move both off this machine first.")
     echo("Unfinished runs, triggers and apps resume when the server starts.")
-    echo("In each client project, run: flyte delete local-cache")
+    echo(f"In each client project, run: {command('flyte', 'delete', 'local-cache')}")
     if manifest.layout:
         auth = ["--auth"] if (folder / "auth").is_dir() else []
         moved = ["--storage", storage] if elsewhere and storage != manifest.storage else []

@@ -53,7 +53,7 @@ class RunCommand(click.Command):
                 message = (
                     f"the installed SDK does not fit `wingbeat run`: {problem}. Use `flyte run` and `wingbeat watch`"
                 )
-                raise CliError(message, "wingbeat doctor")
+                raise CliError(message, command("wingbeat", "doctor"))
             ctx.meta[__name__] = launcher.run_options()
         return super().parse_args(ctx, args)
 
@@ -103,7 +103,7 @@ def run(
     if values["cap_resources"] and local:
         raise click.UsageError(f"a local run ignores resource requests; remove {CAP_RESOURCES}")
     if arguments[0] not in _SUBCOMMANDS and not Path(arguments[0]).exists():
-        raise CliError(f"the file {arguments[0]} does not exist", "wingbeat run --help", EXIT_USAGE)
+        raise CliError(f"the file {arguments[0]} does not exist", command("wingbeat", "run", "--help"), EXIT_USAGE)
     session = RunSession(as_json=as_json)
     with session.detachable():
         only_asks = arguments[-1] == "--help" or (len(arguments) == 1 and arguments[0] != "hello")
@@ -158,8 +158,10 @@ def require_runner(connection: Connection, values: Mapping[str, Any]) -> None:
 
 def not_started(connection: Connection | None, result: launcher.Failed) -> CliError:
     message = f"the run was not started: {result.error}"
-    if connection and connection.project in message:
-        message = connection.server.with_scope_origin(message)
+    if connection:
+        message = connection.server.adapted(message)
+        if connection.project in message:
+            message = connection.server.with_scope_origin(message)
     return CliError(message, "")
 
 
@@ -189,7 +191,7 @@ def plan_printer(connection: Connection | None, values: Mapping[str, Any], *, dr
     if problem := unmet(launcher.REVIEW_NEEDS):
         message = f"the installed SDK does not allow a plan: {problem}"
         if dry_run:
-            raise CliError(message, "wingbeat doctor")
+            raise CliError(message, command("wingbeat", "doctor"))
         echo(f"Warning: {message}", err=True)
         return None
     if connection is None and not dry_run:

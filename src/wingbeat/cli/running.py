@@ -11,6 +11,8 @@ from wingbeat.cli import client
 from wingbeat.cli.errors import command
 from wingbeat.cli.slurm_status import slurm_facts
 from wingbeat.cli.terminal import style
+from wingbeat.sdk.advice import adapted
+from wingbeat.sdk.commands import Selection
 from wingbeat.server.config.reserve import disk_problem
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder, ServerInfo
@@ -101,6 +103,8 @@ def describe(folder: DataFolder, info: ServerInfo, more: dict[str, str] | None =
     if problem := disk_problem(folder.path):
         lines["Warning"] = problem
     lines |= slurm_facts(folder, info) | (more or {})
+    selection = Selection(administrative=data_dir_option(folder))
+    lines = {name: adapted(value, selection) for name, value in lines.items()}
     first = folder.first_command
     init = command("wingbeat", "init", *data_dir_option(folder))
     width = max(len(name) for name in lines)

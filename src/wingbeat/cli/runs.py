@@ -47,7 +47,7 @@ def runs(phase: str | None, search: str, limit: int, builds: bool, output: str, 
         echo(json.dumps(listing.runs, indent=2))
         return
     if listing.runs:
-        echo(_table(listing.runs))
+        echo(_table([{**run, "note": connection.server.adapted(run["note"])} for run in listing.runs]))
     else:
         echo(connection.server.none_found("matching runs" if phase or search else "runs"))
     if listing.has_hidden:

@@ -17,14 +17,15 @@ from click.core import ParameterSource
 
 from wingbeat.auth.owner import owner_headers
 from wingbeat.cli import client
-from wingbeat.cli.client_config import read_config
 from wingbeat.cli.elsewhere import refuse_if_elsewhere
 from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
-from wingbeat.cli.flyte_config import FlyteConfig, read_key
+from wingbeat.cli.flyte_config import read_key
 from wingbeat.cli.options import setting_options
 from wingbeat.cli.running import data_dir_option
-from wingbeat.cli.target import Target, find_target, is_local, serves
+from wingbeat.cli.selecting import select
+from wingbeat.cli.target import find_target, is_local, serves
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.advice import adapted
 from wingbeat.sdk.following import source
 from wingbeat.text import safe
 
@@ -47,10 +48,7 @@ class Server:
     """The server that `find_target` selects. Credentials go only to the server that they are for, and are read again
     when it refuses them, because a restart replaces the owner's token. Apps are named `NAME` or `PROJECT/DOMAIN/NAME`.
 
-    `client` and `options` select the same server in a `flyte` and in a `wingbeat` command."""
-
-    client: tuple[str | Path, ...]
-    options: tuple[str, ...]
+    `client` selects the same server for the SDK, and `selection` composes commands for it."""
 
     def __init__(self, values: dict[str, Any], *, follow_flyte: bool = False) -> None:
         self._target = target = find_target(values, follow_flyte=follow_flyte)
@@ -61,8 +59,6 @@ class Server:
         self._logged_in = False
         self.key_file = "" if self._owner else os.environ.get("WINGBEAT_KEY_FILE", "")
         """The file whose key takes precedence over the configuration's login, if any."""
-        self.has_endpoint = bool(target.endpoint)
-        """False if a data folder selected it."""
         if target.endpoint:
             self.endpoint = target.endpoint
         elif info:
@@ -71,15 +67,14 @@ class Server:
             refuse_if_elsewhere(folder, values)
             start = command("wingbeat", "up", "--detach", "--data-dir", folder.path)
             raise Unreachable(f"no server is running for the data folder {folder.path}", start, EXIT_NOT_RUNNING)
-        self.client, self.options = _selections(target, values)
-        if self._owner or (target.configured and serves(folder, self.endpoint)):
-            self.look, self.stop = (command("wingbeat", verb, "--data-dir", folder.path) for verb in ("status", "stop"))
+        is_here = self._owner or (target.configured and serves(folder, self.endpoint))
+        self.selection = select(target, values, follows_flyte=follow_flyte, is_here=is_here)
+        self.client = tuple(self.selection.flyte)
+        if is_here:
+            self.look = command("wingbeat", "status", "--data-dir", folder.path)
+            self.stop = command("wingbeat", "stop", "--data-dir", folder.path)
         else:
             self.look, self.stop = command("curl", f"{self.endpoint}/readyz"), ""
-        theirs = config if target.endpoint else FlyteConfig(folder.client_config, read_config(folder.client_config))
-        scope = (theirs.text("task.project"), theirs.text("task.domain"))
-        self.has_flyte_scope = scope == (self.project, self.domain)
-        """Whether `flyte` with `client` needs no --project and --domain."""
         self._source = f" (from {config.origin})" if target.configured else ""
         self._tls = self._tls_context()
         try:
@@ -134,6 +129,14 @@ class Server:
         url = urlsplit(self.endpoint)
         return ssl.get_server_certificate((url.hostname or "", url.port or 443)).encode()
 
+    def command(self, *words: str | Path) -> str:
+        """A `flyte` or `wingbeat` command for this server, project and domain."""
+        return self.selection.command(*words)
+
+    def adapted(self, message: str) -> str:
+        """A message of this server, with commands that work in this shell."""
+        return adapted(message, self.selection)
+
     def announce(self) -> None:
         """For a command that changes something. Standard output stays as scripts know it."""
         echo(safe(f"Server: {self.endpoint}{self._source}"), err=True)
@@ -162,7 +165,9 @@ class Server:
     def identity(self, name: str) -> dict[str, str]:
         parts = name.split("/")
         if len(parts) not in (1, 3) or not all(parts):
-            raise CliError(f"invalid app name {name!r}: use NAME or PROJECT/DOMAIN/NAME", "wingbeat apps")
+            raise CliError(
+                f"invalid app name {name!r}: use NAME or PROJECT/DOMAIN/NAME", self.command("wingbeat", "apps")
+            )
         project, domain, name = parts if len(parts) == 3 else (self.project, self.domain, name)
         return {"project": project, "domain": domain, "name": name}
 
@@ -191,7 +196,7 @@ class Server:
         if message := client.server_message(content):
             if status == 404 and self.project in message:
                 message = self.with_scope_origin(message)
-            raise {404: NotFound, 503: Unreachable}.get(status, CliError)(message, "")
+            raise {404: NotFound, 503: Unreachable}.get(status, CliError)(self.adapted(message), "")
         message = f"request to {self.endpoint}{self._source} failed: {client.describe(status, content)}"
         raise (NotFound if status == 404 else Unreachable)(message, self.look)
 
@@ -210,8 +215,10 @@ class Server:
             return Unreachable(f"request to {self.endpoint}{self._source} failed: {error!r}", self.look)
         folder, advice = self._target.folder, self.look
         if self._target.configured and is_local(self.endpoint) and not self._owner:
-            verb = ("init", "--force") if folder.server() else ("up", "--detach")  # It may have moved to another port.
-            advice = command("wingbeat", *verb, *data_dir_option(folder))
+            if folder.server():  # It has moved to another port.
+                advice = command("wingbeat", "init", "--force", *data_dir_option(folder))
+            else:
+                advice = command("wingbeat", "up", "--detach", *data_dir_option(folder))
         message = f"no server is running at {self.endpoint}{self._source}"
         return Unreachable(message, advice, EXIT_NOT_RUNNING)
 
@@ -230,7 +237,9 @@ class Server:
         try:
             token = access_token(self._target.config.path, renew=self._logged_in)
         except Exception as error:
-            raise CliError(safe(f"the login to {self.endpoint} failed: {error}"), "flyte whoami") from None
+            raise CliError(
+                safe(f"the login to {self.endpoint} failed: {error}"), self.command("flyte", "whoami")
+            ) from None
         self.headers, self._logged_in = _bearer(token), True
         return True
 
@@ -246,25 +255,6 @@ def _warn_once(notice: str) -> None:
 
 def _bearer(token: str) -> dict[str, str]:
     return {"authorization": f"Bearer {token}"}
-
-
-def _selections(target: Target, values: dict[str, Any]) -> tuple[tuple[str | Path, ...], tuple[str, ...]]:
-    """`Server.client` and `Server.options`."""
-    if not target.endpoint:
-        if target.config.path and not target.config.endpoint and not values.get("data_dir"):
-            # That configuration chose the project, and would not do so with --data-dir.
-            same = ("--config", str(values["config"])) if values.get("config") else ()
-            return ("--config", target.folder.client_config), same
-        given = values.get("data_dir") and ("--data-dir", str(target.folder.path))
-        return ("--config", target.folder.client_config), given or data_dir_option(target.folder)
-    path = target.config.path
-    if target.configured:
-        own = ("--config", str(path)) if path and path == values.get("config") else ()
-        return own, own
-    options = ("--endpoint", target.endpoint)
-    if path and target.config.endpoint:
-        return ("--config", path), options
-    return (*options, *(("--insecure",) if target.endpoint.startswith("http:") else ())), options
 
 
 def full_name(app: dict[str, str]) -> str:

@@ -11,6 +11,7 @@ from wingbeat.cli.errors import command, status_command
 from wingbeat.cli.findings import Finding, Level
 from wingbeat.cli.named_projects import unknown_projects
 from wingbeat.cli.running import data_dir_option, degraded, readiness, try_rpc
+from wingbeat.sdk.commands import Selection
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, ServerInfo
 
@@ -48,7 +49,11 @@ def check_server(settings: Settings) -> Iterator[Finding]:
 def check_named_projects(settings: Settings) -> Iterator[Finding]:
     if info := DataFolder(settings.data_dir).server():
         for detail in unknown_projects(settings, info.endpoint):
-            yield Finding("settings", Level.WARN, detail, "correct the name, or run flyte create project")
+            config = DataFolder(settings.data_dir).client_config
+            create = Selection(flyte=("--config", config)).command(
+                "flyte", "create", "project", "--id", "NAME", "--name", "NAME"
+            )
+            yield Finding("settings", Level.WARN, detail, f"correct the name, or create the project: {create}")
 
 
 def serving_storage(settings: Settings) -> ServerInfo | None:

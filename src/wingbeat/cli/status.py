@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shlex
 import sys
 import time
 from typing import Any
@@ -51,11 +52,12 @@ def status(output: str, **values: Any) -> None:
             "" if starting else f"\nStart it:\n  {command('wingbeat', 'up', '--detach', *here)}"
         )
         if remote := os.environ.get("WINGBEAT_ENDPOINT"):
-            text = f"This command shows only a local server, not {remote}. To check that: flyte get project" + (
+            check = command("wingbeat", "runs")
+            text = f"This command shows only a local server, not {remote}. To check that: {check}" + (
                 f"\n{text}" if starting or folder.path.exists() else ""
             )
         elif (option := configured_elsewhere(values)).startswith("--data-dir"):
-            text += f"\nThis project uses another data folder: {command('wingbeat', 'status')} {option}"
+            text += f"\nThis project uses another data folder: {command('wingbeat', 'status', *shlex.split(option))}"
         code = EXIT_FAILED if starting else EXIT_NOT_RUNNING
     else:
         facts = {

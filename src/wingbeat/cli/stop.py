@@ -45,7 +45,7 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
     except PermissionError:
         raise CliError(
             f"the server (pid {info.pid}) belongs to another user",
-            command("sudo", "wingbeat", "stop", "--data-dir", folder.path),
+            f"sudo {command('wingbeat', 'stop', '--data-dir', folder.path)}",
         ) from None
     if not wait_until(lambda: not info.is_alive(), timeout):
         raise CliError(

@@ -24,6 +24,7 @@ from wingbeat.cli.flyte_config import FlyteConfig
 from wingbeat.cli.follow_flyte import UnknownAge, follows_by_default
 from wingbeat.cli.options import folder_of, settings_of
 from wingbeat.sdk.client.server_hints import DATA_DIR_KEY
+from wingbeat.sdk.commands import command
 from wingbeat.server.config.settings import CONFIG_NAME, Settings
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.web.gate import is_loopback
@@ -201,7 +202,7 @@ def _given_endpoint(values: Mapping[str, Any]) -> str:
 def _check_url(endpoint: str, origin: str = "") -> None:
     if not _address(endpoint):
         message = f"{endpoint!r}{origin} is not a server URL; expected one such as http://wingbeat:8090"
-        raise CliError(message, "wingbeat apps --help", EXIT_USAGE)
+        raise CliError(message, command("wingbeat", "apps", "--help"), EXIT_USAGE)
 
 
 def configured_elsewhere(values: Mapping[str, Any]) -> str:

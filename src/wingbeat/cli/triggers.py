@@ -44,7 +44,9 @@ def _full_name(trigger: Json) -> str:
 def _triggers(found: list[Json], server: Server) -> str:
     if not found:
         return (
-            server.none_found("triggers found") + "\nAdd triggers= to a task and deploy it:\n  flyte deploy FILE.py ENV"
+            server.none_found("triggers found")
+            + "\nAdd triggers= to a task and deploy it:\n  "
+            + server.command("flyte", "deploy", "FILE.py", "ENV")
         )
     rows = [
         (

@@ -29,6 +29,7 @@ from wingbeat.cli.interpreter import TaskPython, look_at
 from wingbeat.cli.named_projects import unknown_projects
 from wingbeat.cli.option_groups import CommonOptionsFirst
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
+from wingbeat.cli.retrying import up_with
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
 from wingbeat.cli.served_settings import checked_values
 from wingbeat.cli.terminal import echo, style
@@ -181,7 +182,7 @@ def _check_images(settings: Settings) -> None:
     from wingbeat.plugins.container import INSTALL, works
 
     if why := asyncio.run(works(settings.images)):
-        start = {"docker": "sudo systemctl start docker", "podman": "wingbeat up", "apptainer": "apptainer version"}
+        start = {"docker": "sudo systemctl start docker", "podman": "podman info", "apptainer": "apptainer version"}
         raise CliError(
             f"{settings.images} cannot build or run images on this machine: {why}. Omit --images to build images as "
             "virtual environments",
@@ -198,7 +199,7 @@ def _check_certificate(settings: Settings) -> None:
     try:
         read_given(certificate, key if settings.apps_certificate_key else None)
     except CertificateError as error:
-        raise CliError(f"apps cannot be served over TLS: {error}", "wingbeat up --apps-certificate local") from None
+        raise CliError(f"apps cannot be served over TLS: {error}", up_with("--apps-certificate", "local")) from None
 
 
 def _check_python(settings: Settings) -> TaskPython:
@@ -217,10 +218,9 @@ def _warn_of_private_storage(settings: Settings) -> None:
     folder = settings.storage_folder
     if (settings.allow_remote or settings.allow_other_users) and folder and not settings.auth:
         echo(
-            f"Warning: other users or machines may connect, but data is stored in the folder {folder}. "
-            "To open Files, Dirs and DataFrames, clients without access to it need the client plugin, "
-            "packages/wingbeat-client in Wingbeat's repository. "
-            "Or use an object store: wingbeat up --storage s3://BUCKET/PREFIX",
+            f"Warning: other users or machines may connect, but data is stored in the folder {folder}. To open Files, "
+            "Dirs and DataFrames, clients without access to it need the client plugin, packages/wingbeat-client in "
+            "Wingbeat's repository. Or use an object store, with the server option --storage s3://BUCKET/PREFIX",
             err=True,
         )
 
@@ -252,7 +252,7 @@ def _port_taken(settings: Settings, port: int) -> CliError:
         free = other.getsockname()[1]
     return CliError(
         f"port {port} on {settings.host} is in use by another program (set by {settings.origins['port']})",
-        command("wingbeat", "up", "--port", str(free)),
+        up_with("--port", str(free)),
     )
 
 

@@ -12,6 +12,7 @@ from wingbeat.cli.options import output_option
 from wingbeat.cli.server import Json, chosen_server, server_options
 from wingbeat.cli.tables import table
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.commands import command
 from wingbeat.server.config.quantities import describe_duration, format_size, parse_seconds
 
 
@@ -27,7 +28,7 @@ def usage(since: str, output: str, **values: Any) -> None:
     try:
         seconds = parse_seconds(since)
     except ValueError as error:
-        raise CliError(str(error), "wingbeat usage --since 7d", EXIT_USAGE) from None
+        raise CliError(str(error), command("wingbeat", "usage", "--help"), EXIT_USAGE) from None
     request = {"project": values.get("project") or "", "seconds": seconds}
     found = chosen_server(values).post("/wingbeat/usage", request, patience=None)
     echo(json.dumps(found, indent=2) if output == "json" else _text(found, seconds))

@@ -21,14 +21,8 @@ from wingbeat.cli.options import output_option
 from wingbeat.cli.server import Server, on_server, server_options
 from wingbeat.cli.terminal import echo
 from wingbeat.cli.user_config import write_user_config
+from wingbeat.sdk.commands import command, command_line
 from wingbeat.server.config.quantities import parse_seconds
-
-STOP_COMMANDS = """\
-These continue, and this list is not shown again. To stop one:
-  flyte update trigger NAME TASK --deactivate
-  wingbeat apps stop NAME
-  wingbeat backfill --cancel ID
-  flyte abort run NAME"""
 
 
 def _ask(server: Server, verb: str, **request: Any) -> Any:
@@ -37,7 +31,7 @@ def _ask(server: Server, verb: str, **request: Any) -> Any:
     except CliError as error:
         if error.message.startswith("path not found"):
             message = f"the server at {server.endpoint} has no users, because it was started without --auth"
-            raise CliError(message, "wingbeat up --help") from None
+            raise CliError(message, command("wingbeat", "up", "--help")) from None
         raise
 
 
@@ -99,7 +93,7 @@ def _list(server: Server, output: str) -> None:
         echo(json.dumps(found, indent=2))
         return
     if not found:
-        echo("No users yet. Add one: wingbeat users add NAME")
+        echo(f"No users yet. Add one: {server.command('wingbeat', 'users', 'add', 'NAME')}")
     for user in msgspec.convert(found, list[User]):
         echo(f"{user.name}: {_describe(user.roles)}")
         for key in user.keys:
@@ -153,11 +147,11 @@ def _issue(server: Server, verb: str, name: str, folder: Path | None, **request:
     except OSError as error:
         _ask(server, "revoke", name=name, key=issued["id"])
         message = f"cannot write to {folder}: {error.strerror}; the new key was revoked"
-        raise CliError(message, f"wingbeat users add-key {name} --folder FOLDER") from None
+        raise CliError(message, server.command("wingbeat", "users", "add-key", name, "--folder", "FOLDER")) from None
     echo(
         f"Issued key {issued['id']} to {name} ({_describe(issued['roles'])}) for {issued['endpoint']}.\n"
         f"Send the folder {folder} to {name} over a private channel. To use it:\n"
-        f"  source {shlex.quote(str(folder / 'activate'))}\n  flyte get run"
+        f"  source {shlex.quote(str(folder / 'activate'))}\n  {command_line('flyte', 'get', 'run')}"
     )
     warn_of_keys(folder, f"Send it, then delete it: rm -r {shlex.quote(str(folder))}")
 
@@ -174,7 +168,8 @@ def sso_config(server: Server, folder: Path) -> None:
     except OSError as error:
         raise CliError(f"cannot create {folder}: {error.strerror}; name a new folder with --folder", "") from None
     activate = shlex.quote(str(folder / "activate"))
-    echo(f"Share the folder {folder}; it holds no secret. To log in:\n  source {activate}\n  flyte whoami")
+    login = command_line("flyte", "whoami")
+    echo(f"Share the folder {folder}; it holds no secret. To log in:\n  source {activate}\n  {login}")
 
 
 @users.command("set-role")
@@ -187,16 +182,16 @@ def set_role(server: Server, name: str, roles: dict[str, str]) -> None:
     for user in _ask(server, "list"):
         if user["name"] == name:
             echo(f"{name}: {_describe(user['roles'])}")
-            _warn_of_wider_role(name, roles, user["roles"].get("*", "none"))
+            _warn_of_wider_role(server, name, roles, user["roles"].get("*", "none"))
 
 
-def _warn_of_wider_role(name: str, given: dict[str, str], everywhere: str) -> None:
+def _warn_of_wider_role(server: Server, name: str, given: dict[str, str], everywhere: str) -> None:
     rank = ("none", "viewer", "runner", "admin").index
     for project, role in given.items():
         if rank(role) < rank(everywhere):
             echo(
-                f"Warning: {name} is still {everywhere} in {project}, because the higher role counts. To remove "
-                f"the role in all projects: wingbeat users set-role {shlex.quote(name)} none",
+                f"Warning: {name} is still {everywhere} in {project}, because the higher role counts. To remove the "
+                f"role in all projects: {server.command('wingbeat', 'users', 'set-role', name, 'none')}",
                 err=True,
             )
 
@@ -222,7 +217,17 @@ def remove(server: Server, name: str) -> None:
         if result.get(field):
             echo("\n  ".join([f"\n{title}:", *result[field]]))
     if result.get("continuing"):
-        echo(f"\n{STOP_COMMANDS}")
+        echo("\n  ".join(["\nThese continue, and this list is not shown again. To stop one:", *_stop_commands(server)]))
+
+
+def _stop_commands(server: Server) -> list[str]:
+    scope = ("--project", "PROJECT", "--domain", "DOMAIN")
+    return [
+        server.command("flyte", "update", "trigger", "NAME", "TASK", "--deactivate", *scope),
+        server.command("wingbeat", "apps", "stop", "NAME", *scope),
+        server.command("wingbeat", "backfill", "--cancel", "ID", *scope),
+        server.command("flyte", "abort", "run", "NAME", *scope),
+    ]
 
 
 @users.command()

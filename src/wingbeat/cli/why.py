@@ -6,7 +6,6 @@ import contextlib
 import json
 import shlex
 from collections.abc import Sequence
-from functools import partial
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -14,15 +13,14 @@ import click
 import msgspec
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.cli.errors import CliError, pasted
+from wingbeat.cli.errors import CliError
 from wingbeat.cli.following import ending
-from wingbeat.cli.following.connection import Connection, Run, given, run_options
+from wingbeat.cli.following.connection import Connection, Run, run_options
 from wingbeat.cli.options import output_option
 from wingbeat.cli.server import NotFound, Server, Unreachable
 from wingbeat.cli.terminal import echo, style
 from wingbeat.resources import ActionPhase
 from wingbeat.sdk.following.reuse import reuse_lines
-from wingbeat.sdk.following.source import with_server
 from wingbeat.sdk.following.tree import ROOT
 from wingbeat.server.console.story import Story
 from wingbeat.text import safe
@@ -36,26 +34,21 @@ def why(action: str, output: str, **values: Any) -> None:
     """Explain a run or action: its timeline, its result or first failure, or what it is waiting for."""
     connection = Connection(values)
     server = connection.server
-    suggest = partial(_suggestion, server)
     name, _, below = action.partition("/")
     run, below = Run(connection, name), below or ROOT
-    try:
-        story = _fetch(server, run.domain, name, below)
-    except Unreachable:
-        raise
-    except CliError as error:
-        raise CliError(error.message, suggest(error.next_command), error.exit_code) from None
-    on_cluster = not server.stop and story.next == "wingbeat status"  # which shows the budget of one machine
-    next_command = f"flyte get action {name} {below}" if on_cluster else story.next
-    story = msgspec.structs.replace(story, next=suggest(next_command))
+    story = _fetch(server, run.domain, name, below)
+    story = msgspec.structs.replace(
+        story,
+        why=server.adapted(story.why),
+        lines=tuple(msgspec.structs.replace(line, text=server.adapted(line.text)) for line in story.lines),
+        children=tuple(map(server.adapted, story.children)),
+        next=_next_command(server, story, name, below),
+    )
     outcome = _outcome(run, below) if ActionPhase[story.phase].terminal else None
     if output == "json":
         result = ending.as_json(run, outcome) if outcome else None
         echo(json.dumps({**msgspec.to_builtins(story), "result": result}, indent=2))
     else:
-        here = partial(with_server, flyte_command=run.flyte_command)
-        lines = tuple(msgspec.structs.replace(line, text=here(line.text)) for line in story.lines)
-        story = msgspec.structs.replace(story, why=here(story.why), lines=lines)
         echo(_text(story, [reuse_lines(run, below), *(ending.details(run, outcome) if outcome else ())]))
 
 
@@ -65,15 +58,11 @@ def _outcome(run: Run, action: str) -> Any:
         return run.get("outcome", action=action)
 
 
-def _suggestion(server: Server, line: str) -> str:
-    """A command line that means the same server. For a remote one, `flyte` has its configuration and credentials."""
-    if line.startswith("flyte "):
-        return pasted(line, *(() if "--endpoint" in server.options else server.client))
-    if line == "wingbeat status" and server.has_endpoint:
-        return server.look
-    by_variable = "--endpoint" in server.options and not given("endpoint")
-    same = server.options if line.startswith("wingbeat ") and not by_variable else ()
-    return " ".join([pasted(line), *map(shlex.quote, same)])
+def _next_command(server: Server, story: Story, run: str, action: str) -> str:
+    words = shlex.split(story.next)
+    if words == ["wingbeat", "status"] and not server.stop:  # It shows the budget of this machine only.
+        return server.command("flyte", "get", "action", run, action)
+    return server.command(*words)
 
 
 def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
@@ -85,16 +74,18 @@ def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
         server.get("/wingbeat/v1/openapi.json")  # Servers have both routes or neither.
     except (NotFound, msgspec.ValidationError):
         message = f"the server at {server.endpoint} is older than this command, or is not Wingbeat"
-        raise CliError(f"{message}; upgrade and restart it, or use the CLI of its version", "wingbeat status") from None
+        raise CliError(f"{message}; upgrade and restart it, or use the CLI of its version", server.look) from None
     except Unreachable:
         raise
     except CliError as error:
-        raise CliError(error.message, "wingbeat status") from None
+        raise CliError(error.message, server.look) from None
     where = f"{server.project}/{domain}"
     if action == "a0":
-        raise CliError(server.with_scope_origin(f"run {run!r} not found in {where}"), "flyte get run")
+        raise CliError(
+            server.with_scope_origin(f"run {run!r} not found in {where}"), server.command("flyte", "get", "run")
+        )
     message = f"action {action!r} not found in run {run!r} of {where}"
-    raise CliError(server.with_scope_origin(message), f"flyte get action {run}")
+    raise CliError(server.with_scope_origin(message), server.command("flyte", "get", "action", run))
 
 
 def _text(story: Story, paragraphs: Sequence[Sequence[str]] = ()) -> str:

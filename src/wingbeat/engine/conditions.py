@@ -22,6 +22,7 @@ from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.state import EngineState
 from wingbeat.engine.status import add_history, set_condition
 from wingbeat.resources import ActionId, ActionPhase, ErrorInfo, ErrorKind, ErrorState, Reason, TaskAction
+from wingbeat.sdk import advice
 
 log = structlog.get_logger("wingbeat.engine")
 
@@ -83,10 +84,8 @@ def decide_announced(action: TaskAction, state: EngineState, error: str, *, url:
         line = f"could not notify {url}, retrying: {error}"
     else:
         draft.state.announced = True
-        line = (
-            f"could not notify {url} after {tries} attempts: {error}. Signal the condition manually: flyte signal "
-            f"condition {action.spec.run_name} {action.spec.action_name} VALUE"
-        )
+        signal = advice.SIGNAL(action.spec, run=action.spec.run_name, action=action.spec.action_name)
+        line = f"could not notify {url} after {tries} attempts: {error}. {signal}"
     draft.event(ActionPhase.PAUSED, reasons=(Reason(message=line, occurred_at=now, warning=bool(error)),))
     return draft.finish(wake_at=wake_at, again=wake_at is None)
 

@@ -222,8 +222,7 @@ class Controller:
         if workload is None:
             message = (
                 f"no plugin on this server handles task type {spec.task_type!r}; supported types: "
-                f"{', '.join(self._workloads.registry.task_types)}. Use one of these and run the task again: "
-                "flyte run ..."
+                f"{', '.join(self._workloads.registry.task_types)}. Use one of these and run the task again"
             )
             return _reject(r, "PluginNotFound", message)
         if self._review is not None and not (r.state.generation or r.action.status.plugin_phase):

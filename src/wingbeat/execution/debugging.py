@@ -12,8 +12,8 @@ EDITOR_VARIABLE, SSH_VARIABLE = "_F_E_VS", "_F_E_SSH"
 DEBUG_VARIABLES = (EDITOR_VARIABLE, SSH_VARIABLE)
 """Start a web editor without a login, and an SSH server. Both listen on all of the host's addresses."""
 DEBUG_REFUSED = (
-    "under `wingbeat up` this debugger would offer a shell as the server's user to the whole network. "
-    "Use `flyte run --debug` on a plain, non-reusable task, or your own terminal: flyte run --tracked ..."
+    "under `wingbeat up` this debugger would offer a shell as the server's user to the whole network. Start a plain, "
+    "non-reusable task with --debug, or debug in your own terminal with --tracked"
 )
 EDITOR_READY = "the debugger is ready; the task starts when you choose Resume Task in the editor"
 _TRUE = ("1", "true", "t", "yes", "y", "on")

@@ -41,6 +41,7 @@ from wingbeat.images.recipe import PackagesOf, Recipe, read_spec
 from wingbeat.images.resolve import reference
 from wingbeat.images.running import Log
 from wingbeat.images.store import Environment, EnvironmentStore
+from wingbeat.sdk import advice
 from wingbeat.storage import open_storage
 
 _SECRET = re.compile(r"_WINGBEAT_SECRET_[0-9A-F]{16}")
@@ -157,7 +158,7 @@ class Session:
             return describe(interpreter)
         # Without executing it, which would run the image's code in the builder.
         if (built := self.store.get(directory.name)) is None:
-            raise BuildFailed(f"environment {directory.name} was removed; run again: flyte run ...")
+            raise BuildFailed(f"environment {directory.name} was removed; run again")
         minor = Python(interpreter, built.python_version).minor
         python = choose(minor, environ=self._environ, say=self.log.say)
         return python, (str(directory / "lib" / f"python{minor}" / "site-packages"),)
@@ -174,8 +175,8 @@ class Session:
         except BadSpec as error:
             files = " and ".join(str(path) for path in (recipe.spec, recipe.context) if path)
             raise BuildFailed(
-                f"its recipe in {files} is damaged or outdated ({error.message}); clear the client's cache, then run "
-                "or deploy again: flyte delete local-cache"
+                f"its recipe in {files} is damaged or outdated ({error.message}); before you run or deploy again, "
+                f"{advice.CLEAR_CACHE()}"
             ) from error
 
     async def build(self) -> Environment:

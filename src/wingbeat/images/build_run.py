@@ -56,9 +56,7 @@ async def _fetched(storage: Storage, uri: str, limit: int, what: str) -> bytes:
     try:
         return await storage.get(uri, limit=limit)
     except ObjectMissing as error:
-        raise BadSpec(
-            f"the {what} of the image is missing from storage ({uri}); run it again: flyte run ..."
-        ) from error
+        raise BadSpec(f"the {what} of the image is missing from storage ({uri}); run it again") from error
     except ValueError as error:
         raise BadSpec(f"the {what} of the image is larger than {size_text(limit)}: {error}") from error
 
@@ -69,7 +67,7 @@ def log_failure(error: Exception, log: Log) -> Failure:
     if isinstance(error, BuildFailed):
         code, message = error.code, error.message
     if isinstance(error, BadSpec):
-        message += ". Correct the image and run again: flyte run ..."
+        message += ". Correct the image and run again"
     log.say(f"failed ({code}): {message}")
     return Failure(code, log.clean(message))
 

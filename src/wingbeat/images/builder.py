@@ -257,7 +257,7 @@ class Builder:
             self._log.say(f"{_in_cache(taken.mismatches)}; installing it again without the cache")
             return msgspec.structs.replace(attempt, damaged=taken.mismatches)
         if changed := [each for each in taken.mismatches if each.wheel.name not in plan.tools.uncached]:
-            raise BuildFailed(f"{_in_cache(changed)}; run again: flyte run ...")
+            raise BuildFailed(f"{_in_cache(changed)}; run again")
         intake.accept(files, taken.mismatches)
         manifest.write(site.directory, taken.manifest)
         step = Step(
@@ -345,7 +345,7 @@ class Builder:
             if self._rebuilds[parent.digest] == _MAX_REBUILDS:
                 raise BuildFailed(
                     f"environment {parent.digest[:12]} is damaged again after {_MAX_REBUILDS} rebuilds: its {damage}; "
-                    "stop the program that changes or removes it, and run again: flyte run ..."
+                    "stop the program that changes or removes it, and run again"
                 )
             self._rebuilds[parent.digest] += 1
             self._log.say(f"environment {parent.digest[:12]} is built again, because its {damage}")

@@ -19,6 +19,7 @@ from wingbeat.images.tools import NEXT, NO_ROOM, Tools, code_text, tail
 from wingbeat.images.variables import HOMES, expand
 from wingbeat.images.wrapper import run_wrapped
 from wingbeat.machine.launch import variables
+from wingbeat.sdk import advice
 from wingbeat.sdk.removal import remove_tree
 
 _PIP = re.compile(r"(?<!uv )\bpip3? install")
@@ -48,7 +49,7 @@ class CommandRunner:
         if problem:
             raise BuildFailed(
                 f"{layer.title()}: image commands need a sandbox, which is not available: {problem}. Enable it, or "
-                "remove the commands from the image and run them manually: wingbeat doctor",
+                f"remove the commands from the image and run them manually; {advice.DOCTOR()}",
                 "SandboxUnavailable",
             )
         folder = site.workdir or HOME

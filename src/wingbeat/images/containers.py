@@ -290,7 +290,7 @@ class Containers:
             raise PermanentPluginError(
                 "SecretFileInDocker",
                 "file secrets are not supported in docker containers; use an environment variable (flyte.Secret(..., "
-                "as_env_var=...)), or build with podman: wingbeat up --images podman",
+                "as_env_var=...)), or use the server option --images podman",
             )
         if spec.gpus:
             raise PermanentPluginError(

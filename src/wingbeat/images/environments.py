@@ -57,6 +57,7 @@ from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.process import Pending, Place, Places
 from wingbeat.resources import ActionId
+from wingbeat.sdk import advice
 
 RETRY_OVERLAY_SECONDS = 600.0
 """Between attempts to build an overlay. Tasks do not wait for any but the first."""
@@ -361,8 +362,8 @@ class Environments:
             return _unknown(template, rule)
         return (
             f"the image {rule.name} of task {template.id.name} is damaged: its {damage}, and its recipe is missing "
-            f"from {self._store.root / 'recipes' / rule.digest}. Clear the client's cache, then run or deploy again: "
-            "flyte delete local-cache"
+            f"from {self._store.root / 'recipes' / rule.digest}. Before you run or deploy again, "
+            f"{advice.CLEAR_CACHE()}"
         )
 
 
@@ -439,11 +440,11 @@ def _unknown(template: Any, rule: Named) -> str:
     if rule.project:
         return (
             f"the image {rule.name} of task {template.id.name} was not built in project {rule.project}, and projects "
-            "do not share images on this server. Clear the client's cache, then run or deploy it from its source in "
-            f"that project: flyte delete local-cache, then flyte run --project {rule.project} ..."
+            "do not share images on this server. Run or deploy it from its source in that project, but first "
+            f"{advice.CLEAR_CACHE()}"
         )
     return (
         f"the image {rule.name} of task {template.id.name} is unknown to this server: it was built by another server, "
-        "or before the data folder was reset, and the client has cached it. Clear the client's cache, then run or "
-        "deploy again: flyte delete local-cache"
+        "or before the data folder was reset, and the client has cached it. Before you run or deploy again, "
+        f"{advice.CLEAR_CACHE()}"
     )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from wingbeat.sdk import advice
+
 
 class BuildFailed(Exception):
     """The message says which layer, what happened and what to do. `code` is the error's code in the run."""
@@ -27,6 +29,6 @@ class DiskFull(BuildFailed):
 
     def __init__(self) -> None:
         super().__init__(
-            "the disk that holds the environments is full; free up space and run again: wingbeat images prune",
+            f"the disk that holds the environments is full; before you run again, {advice.PRUNE_IMAGES()}",
             "DiskFull",
         )

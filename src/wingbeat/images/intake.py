@@ -119,4 +119,4 @@ def _refuse_edits_in_place(parent: Parent, files: Sequence[NewFile], installed: 
             with contextlib.suppress(FileNotFoundError, NotADirectoryError):
                 if os.path.samestat(file.info, os.lstat(parent.directory / file.place)):
                     what = manifest.describe(parent.directory, file.place, "changed during the build")
-                    raise BuildFailed(f"{what}; run again: flyte run ...")
+                    raise BuildFailed(f"{what}; run again")

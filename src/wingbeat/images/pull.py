@@ -35,7 +35,9 @@ def pull(
             file = stage.directory / SIF
             _download(source, program, file, log, limits, environ)
             if (size := file.stat().st_size) > limits.environment_bytes:
-                raise BuildFailed(f"it has {size_text(size)}; raise the limit with: wingbeat up --image-max-size SIZE")
+                raise BuildFailed(
+                    f"it has {size_text(size)}; raise the limit with the server option --image-max-size SIZE"
+                )
             store.set_name(source, digest)
             stage.commit(
                 Environment(

@@ -19,6 +19,7 @@ import msgspec
 
 from wingbeat.installation import MINIMUM_SDK as MINIMUM_SDK
 from wingbeat.installation import sdk_too_old as sdk_too_old
+from wingbeat.sdk import advice
 
 PREFIX = "env:"
 """Before the name and digest of an environment."""
@@ -106,8 +107,8 @@ def resolve(image: str, here: Here) -> Rule:
         match = _ENVIRONMENT.fullmatch(image)
         if match is None:
             return Refused(
-                f"the image {image[:200]!r} is not a valid reference to an environment of this server; clear the "
-                "client's cache: flyte delete local-cache, then flyte run ..."
+                f"the image {image[:200]!r} is not a valid reference to an environment of this server; before you run "
+                f"again, {advice.CLEAR_CACHE()}"
             )
         return Named(match["name"], match["digest"] or "")
     default = _DEFAULT.search(image)
@@ -123,7 +124,7 @@ def resolve(image: str, here: Here) -> Rule:
         return Refused(
             f"the image {image!r} requires a container runtime, and this server refuses such images (unknown_images "
             "is `refuse`). Describe it with flyte.Image.from_debian_base().with_..., or let its tasks run in the "
-            "server's own Python: wingbeat up --unknown-images own"
+            "server's own Python, with the server option --unknown-images own"
         )
     if not image:
         return Own(f"no image specified: it runs in the server's own Python {here.python} ({here.interpreter})")

@@ -190,7 +190,7 @@ def _read(
 
 def _too_long(limits: Limits) -> BuildFailed:
     return BuildFailed(
-        f"the build timed out after {limits.build_seconds:g} s; raise the timeout with: wingbeat up "
+        f"the build timed out after {limits.build_seconds:g} s; raise the timeout with the server option "
         "--image-build-timeout SECONDS",
         "ImageBuildTimeout",
     )

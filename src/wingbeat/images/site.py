@@ -71,8 +71,8 @@ def size_problem(size: int, limits: Limits) -> str:
     if size <= limits.environment_bytes:
         return ""
     return (
-        f"the environment is larger than {size_text(limits.environment_bytes)}; raise the limit with: wingbeat up "
-        "--image-max-size SIZE"
+        f"the environment is larger than {size_text(limits.environment_bytes)}; raise the limit with the server "
+        "option --image-max-size SIZE"
     )
 
 

@@ -219,8 +219,8 @@ class Steps:
             raise BuildFailed(
                 f"{layer.title()}: this machine lacks {', '.join(missing)}, and Wingbeat does not install system "
                 f"packages; install them and run again: sudo apt-get install {' '.join(missing)}\n"
-                "If tasks find their programs elsewhere, such as in conda or a module, restart the server with: "
-                f"wingbeat up --provided-packages {','.join(name.partition(':')[0] for name in missing)}",
+                "If tasks find their programs elsewhere, such as in conda or a module, use the server option "
+                f"--provided-packages {','.join(name.partition(':')[0] for name in missing)}",
                 "SystemPackagesMissing",
             )
 

@@ -20,9 +20,10 @@ from wingbeat.images.running import Ended, Log
 from wingbeat.images.site import Site, disk_size, size_problem
 from wingbeat.images.wrapper import run_wrapped
 from wingbeat.machine.launch.variables import named_paths
+from wingbeat.sdk import advice
 from wingbeat.sdk.removal import remove_tree
 
-NEXT = "\nCorrect the image and run again: flyte run ..."
+NEXT = "\nCorrect the image and run again"
 NO_ROOM = "No space left on device"
 _NO_CACHE = "Symlink-based installation is not supported"
 _WITHOUT_CACHE = {"--no-cache", "--no-cache-dir", "-n"}
@@ -68,7 +69,7 @@ class Tools:
         if value is None:
             raise BuildFailed(
                 f"the image needs the secret {key!r}, which was not provided (a removed environment cannot be rebuilt "
-                "without it); rebuild it with: flyte delete local-cache, then flyte run ...",
+                f"without it); to rebuild it in the next run, {advice.CLEAR_CACHE()}",
                 "SecretMissing",
             )
         self.log.hide(value)

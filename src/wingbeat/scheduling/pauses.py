@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import datetime as dt
-import shlex
 from collections.abc import Iterable
 
 import msgspec
 
 from wingbeat.resources import RunId
+from wingbeat.sdk import advice
 
 
 class Pause(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,12 +32,15 @@ class Pause(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def resume_command(self) -> str:
-        target = [str(self.run)] if self.run else ["--queue", self.queue] if self.queue else ["--server"]
-        return shlex.join(["wingbeat", "resume", *target])
+        if self.run:
+            return advice.RESUME_RUN.command(full_name=str(self.run))
+        if self.queue:
+            return advice.RESUME_QUEUE.command(queue=self.queue)
+        return advice.RESUME_SERVER.command()
 
     @property
     def wait_reason(self) -> str:
-        return f"paused: {self.description}; to continue: {self.resume_command}"
+        return f"paused: {self.description}; {advice.RESUME_RUN.lead}: {self.resume_command}"
 
 
 class Pauses:

@@ -33,6 +33,7 @@ from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
 from wingbeat.resources import ROOT_ACTION, RunId
 from wingbeat.scheduling.budget import Budget
+from wingbeat.sdk.commands import command_line
 from wingbeat.server.access.offboarding import offboard
 from wingbeat.server.access.remote_clients import with_remote_data
 from wingbeat.server.config.defaults import with_installation_defaults
@@ -412,9 +413,7 @@ class Assembly(ABC):
             self.access.make_room = self._reserve.make_room
             self.access.offboard = functools.partial(offboard, self.database, self.apps)
         self._stack.push_async_callback(lambda: self.apps.close(keep=self.keep_running()))
-        first_command = (
-            f"flyte --endpoint {self.endpoint.partition('://')[2] or self.endpoint} --insecure run hello.py main"
-        )
+        first_command = command_line("wingbeat", "run", "--endpoint", self.endpoint, "hello.py", "main")
         facts: PageOptions = {"data_folder": self.storage.base_uri, "first_command": first_command}
         facts |= self.page_options
         pages = Pages(control.records, self.storage, self.logs, control.artifacts, self.apps, **facts)

@@ -14,7 +14,7 @@ def checked_elements(parts: tuple[str, ...] | list[str], *, of: str) -> list[str
             if element in ("", ".", "..") or "\0" in element:
                 raise OutsideStorage(
                     f"{of!r} has the path element {element!r}, which is not allowed in storage paths; rename it and "
-                    "try again: flyte run ..."
+                    "try again"
                 )
             elements.append(element)
     return elements

@@ -73,7 +73,7 @@ def is_outage(error: StorageUnavailable) -> bool:
 
 MAX_READ_BYTES = 256 * 1024 * 1024
 """Of one inputs.pb or outputs.pb. Larger values belong in files."""
-ELSEWHERE = "the server's only storage location. To use another: wingbeat up --storage URI"
+ELSEWHERE = "the server's only storage location. Another is set with the server option --storage URI"
 """What OutsideStorage says after the place that is."""
 
 

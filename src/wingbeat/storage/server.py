@@ -29,6 +29,7 @@ from urllib.parse import SplitResult, quote, urlsplit
 
 from wingbeat.host_names import LOOPBACK as LOOPBACK
 from wingbeat.host_names import HostNames
+from wingbeat.sdk import advice
 from wingbeat.storage.folder import FolderStorage
 from wingbeat.storage.layout import content_folder
 from wingbeat.storage.opening import open_storage
@@ -193,8 +194,8 @@ class DataHandler(BaseHTTPRequestHandler):
             except OSError as error:
                 if self._answered:
                     raise
-                status, advice = _OS_ERRORS.get(error.errno, (HTTPStatus.INTERNAL_SERVER_ERROR, "run wingbeat doctor"))
-                self._refuse(status, f"the storage cannot serve this request: {error}; {advice}")
+                status, remedy = _OS_ERRORS.get(error.errno, (HTTPStatus.INTERNAL_SERVER_ERROR, advice.DOCTOR()))
+                self._refuse(status, f"the storage cannot serve this request: {error}; {remedy}")
 
     def end_headers(self) -> None:
         self._answered = self.command != "PUT"  # an upload may only have been told to continue
@@ -246,7 +247,7 @@ class DataHandler(BaseHTTPRequestHandler):
                     if wanted and digest != wanted:
                         message = (
                             f"the content for {grant.uri} has the MD5 {digest}, not {wanted}: it changed during the "
-                            "upload; upload it again: flyte run ..."
+                            "upload; upload it again"
                         )
                         raise Refused(HTTPStatus.BAD_REQUEST, message)
             except FileExistsError:
@@ -256,10 +257,10 @@ class DataHandler(BaseHTTPRequestHandler):
                     repair(storage, grant.uri, received)
                 else:
                     message = (
-                        f"{grant.uri} already exists with different content and cannot be overwritten. If it is in "
-                        "a Dir that has this file name in several subfolders, install the client plugin "
-                        "wingbeat-client, which keeps them apart. Otherwise upload to a new location: flyte delete "
-                        "local-cache"
+                        f"{grant.uri} already exists with different content and cannot be overwritten. If it is in a "
+                        "Dir that has this file name in several subfolders, install the client plugin "
+                        "wingbeat-client, which keeps them apart. Otherwise, to upload to a new location, "
+                        f"{advice.CLEAR_CACHE()}"
                     )
                     raise Refused(HTTPStatus.CONFLICT, message) from None
         self._respond(HTTPStatus.OK, b"")

@@ -21,7 +21,7 @@ MAX_UPLOAD = 5 << 40
 """Bytes: the most that one upload may ask for unless it says less."""
 
 
-AGAIN = "get a new one by running the same command again, such as: flyte run ..."
+AGAIN = "get a new one by running the same command again"
 
 
 class Grant(msgspec.Struct, frozen=True, rename={"method": "m", "uri": "u", "md5": "d", "expires": "e", "limit": "n"}):

@@ -122,7 +122,7 @@ async def test_whoever_waits_for_an_app_that_is_stopped_is_told_so(house: House)
         await house.seen(lambda seen: phase(seen, 1) == "deploying")
         await backend.stop(HELLO)
         house.plane._demand(HELLO)  # one that was on its way
-        stopped = "The app shop/development/hello is stopped. To start it: "
+        stopped = "The app shop/development/hello is stopped; start it with: "
         assert [why.startswith(stopped) for why in house.plane.refused] == [True, True]
 
 

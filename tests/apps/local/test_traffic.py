@@ -60,7 +60,7 @@ async def test_the_next_server_takes_up_all_revisions_that_share_the_requests(ho
         await house.ready()
         await backend.apply(second)
         seen = await house.ready(2)
-        see = "wingbeat apps traffic shop/development/hello"
+        see = "wingbeat apps traffic hello --project shop --domain development"
         assert seen.revisions[-1].message == f"no traffic is routed to revision 2; see: {see}"
     async with house.open() as backend:
         await until(lambda: HELLO in house.plane.routes)

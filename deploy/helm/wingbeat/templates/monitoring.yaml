@@ -116,5 +116,5 @@ spec:
             severity: "warning"
             namespace: {{ toJson .Release.Namespace }}
           annotations:
-            summary: "A trigger did not start its run; see wingbeat triggers."
+            summary: "A trigger did not start its run; `wingbeat triggers` shows why."
 {{- end }}

@@ -40,6 +40,7 @@ from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
 from wingbeat.kubernetes.client import MERGE, STRATEGIC
 from wingbeat.plugins.pod import Pod, decode_pod
+from wingbeat.sdk import advice
 from wingbeat.supervisor import supervise
 
 log = structlog.get_logger("wingbeat.apps")
@@ -107,9 +108,9 @@ class KnativeBackend:
             if error.status == 404:
                 raise BackendUnavailable(
                     "apps need Knative Serving, which this cluster does not have; install it (see "
-                    "docs/kubernetes/apps.md), then deploy the app again: flyte deploy ..."
+                    "docs/kubernetes/apps.md), then deploy the app again"
                 ) from error
-            raise BackendUnavailable(f"apps cannot be served: {error}; see: wingbeat manifests --help") from error
+            raise BackendUnavailable(f"apps cannot be served: {error}; {advice.MANIFESTS_HELP()}") from error
         except Unreachable as error:
             raise BackendUnavailable(f"apps are temporarily unavailable: {error}") from error
         caches: list[ObjectCache[Any]] = [self._services, self._revisions.cache, self._pods.cache]

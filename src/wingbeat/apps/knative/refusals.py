@@ -42,7 +42,7 @@ def maximum_timeout(error: ApiError) -> int | None:
 
 def refusal(revision: Revision, error: ApiError) -> str:
     text, name = _WRAPPED.sub("", error.message), revision.app.name
-    again = "Then deploy it again: flyte deploy ..."
+    again = "Then deploy it again"
     if match := _TIMEOUT.search(text):
         command = patch_command("defaults", {"max-revision-timeout-seconds": match[1]})
         return (
@@ -56,4 +56,4 @@ def refusal(revision: Revision, error: ApiError) -> str:
             f"the cluster rejected the app {name!r}: {text}. Its GPU, its pod template or the server's pod settings "
             f"need Knative features that are off; ask the cluster administrator to run\n  {command}\n{again}"
         )
-    return f"the cluster rejected the app {name!r}: {text}. Fix that, then deploy it again: flyte deploy ..."
+    return f"the cluster rejected the app {name!r}: {text}. Fix that, then deploy it again"

@@ -5,13 +5,15 @@ from __future__ import annotations
 import hashlib
 import re
 
+from wingbeat.sdk import advice
+
 SANDBOXED = r"127\.(12[89]|1[3-9][0-9]|2[0-9][0-9])\.[0-9.]+"
 """Matches the addresses in 127.128.0.0/9."""
 CALLER_HEADER = "x-wingbeat-caller"
 """Carries the source address from Envoy's internal listener to its routes, which cannot match on it otherwise."""
 OTHER_PROJECT = (
     "This app belongs to another project. Its internal address admits only tasks and apps of that project. "
-    "Call its public URL with an app key: wingbeat apps keys add NAME --app APP\n"
+    f"{advice.ADD_APP_KEY()}\n"
 )
 
 

@@ -12,6 +12,7 @@ from wingbeat.apps.local.commands import is_function
 from wingbeat.apps.local.reach import parts
 from wingbeat.apps.local.replica import Replica
 from wingbeat.apps.local.state import AppState
+from wingbeat.sdk import advice
 
 
 class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,8 +113,8 @@ def _but(revision: Revision, snapshot: Snapshot) -> str:
         return f"{why}. Pass the port in its command, as in args='... --port {revision.port}'"
     if sum(others.values()) == 100:
         return (
-            f"no traffic is routed to revision {revision.number}; see: wingbeat apps traffic "
-            f"{revision.app.for_wingbeat}"
+            f"no traffic is routed to revision {revision.number}; "
+            f"{advice.APP_TRAFFIC(revision.app, app=revision.app.name)}"
         )
     return ""
 

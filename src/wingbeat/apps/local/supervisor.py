@@ -30,6 +30,7 @@ from wingbeat.apps.local.sessions import DrainingSessions
 from wingbeat.apps.local.state import AppState, Instance
 from wingbeat.apps.local.wording import stopped_text
 from wingbeat.scheduling.eviction import evictor_of
+from wingbeat.sdk import advice
 from wingbeat.supervisor import supervise
 
 SAMPLE_SECONDS, TICK_SECONDS = 1.0, 2.0
@@ -384,7 +385,7 @@ class Supervisor:
     def _refuse(self) -> None:
         """Nobody shall wait for an app that does not start."""
         app = self.state.app
-        why = f"it failed to start; see why: flyte get app {app.for_flyte}"
+        why = f"it failed to start; {advice.INSPECT_APP(app, app=app.name)}"
         self._house.data_plane.refuse(app, stopped_text(app).strip() if self.state.stopped else why)
 
     async def _weigh(self) -> None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from wingbeat.apps.backend import AppId
+from wingbeat.sdk import advice
 
-NOBODY = "There is no app at this address. List apps with `wingbeat apps`.\n"
+NOBODY = f"There is no app at this address; {advice.LIST_ALL_APPS()}\n"
 KEY_NEEDED = "This app requires an API key. Send the header `Authorization: Bearer <key>`.\n"
 KEY_PAGE = Path(__file__).with_name("key.html").read_text()
 """For browsers: asks for the key, and has it kept in a cookie."""
@@ -18,11 +19,11 @@ READABLE_ANYWHERE = {"access-control-allow-origin": "*"}
 
 
 def stopped_text(app: AppId) -> str:
-    return f"The app {app} is stopped. To start it: flyte update app {app.for_flyte} --activate\n"
+    return f"The app {app} is stopped; {advice.START_APP(app, app=app.name)}\n"
 
 
 def port_taken(port: int) -> str:
     return (
-        f"Apps cannot be served on port {port}: it is in use by another program. Start the server with another port: "
-        "wingbeat up --apps-port PORT"
+        f"Apps cannot be served on port {port}: it is in use by another program. Choose another with the server "
+        "option --apps-port PORT"
     )

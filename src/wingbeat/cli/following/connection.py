@@ -1,8 +1,7 @@
-"""The server and the run that a command means, and the commands that mean the same."""
+"""The server and the run that a command means."""
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -10,8 +9,9 @@ from urllib.parse import quote, urlencode
 import click
 from click.core import ParameterSource
 
-from wingbeat.cli.errors import CliError, command
+from wingbeat.cli.errors import CliError
 from wingbeat.cli.server import NotFound, Server, Unreachable, chosen_server, domain_option, server_options
+from wingbeat.sdk.commands import Selection
 
 SERVER_OPTIONS = ("config", "data_dir", "endpoint", "project", "domain")
 
@@ -55,19 +55,6 @@ class Connection:
             if isinstance(error, Unreachable):
                 raise
 
-    def wingbeat(self, verb: str, *arguments: str) -> str:
-        return command("wingbeat", verb, *self.options, *arguments)
-
-    def flyte(self, *words: str) -> str:
-        """`words` are a command, its subcommand and their arguments."""
-        scope = [word for name in ("project", "domain") for word in (f"--{name}", getattr(self, name))]
-        words = (*words, *(() if self.server.has_flyte_scope else scope))
-        return f"{self.flyte_command} {shlex.join(words)}"
-
-    @property
-    def flyte_command(self) -> str:
-        return command("flyte", *self.server.client)
-
 
 class Run:
     """The routes of /wingbeat/v1 for one run."""
@@ -90,12 +77,9 @@ class Run:
     def reconnect(self) -> None:
         self.connection.reconnect()
 
-    def flyte(self, *words: str) -> str:
-        return self.connection.flyte(*words)
-
     @property
-    def flyte_command(self) -> str:
-        return self.connection.flyte_command
+    def selection(self) -> Selection:
+        return self.connection.server.selection
 
     def missing(self) -> CliError:
         """The reason for a response of 404."""
@@ -103,6 +87,8 @@ class Run:
             self.get("actions", limit=1)
         except NotFound:
             message = f"run {self.name!r} not found in {self.project}/{self.domain}"
-            return CliError(self.connection.server.with_scope_origin(message), self.connection.wingbeat("runs"))
+            return CliError(
+                self.connection.server.with_scope_origin(message), self.selection.command("wingbeat", "runs")
+            )
         message = f"the server at {self.connection.server.endpoint} is older than this command and cannot follow a run"
-        return CliError(f"{message}; upgrade and restart it", self.connection.flyte("get", "logs", self.name))
+        return CliError(f"{message}; upgrade and restart it", self.selection.command("flyte", "get", "logs", self.name))

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Any
 from wingbeat.cli.following.connection import Run
 from wingbeat.cli.following.history import continuation
 from wingbeat.cli.terminal import style
+from wingbeat.sdk.advice import adapted
 from wingbeat.sdk.following.ending import data_lines as data_lines
 from wingbeat.sdk.following.ending import failures, is_in_code
 from wingbeat.sdk.following.ending import headline as headline
 from wingbeat.sdk.following.ending import succeeded as succeeded
+from wingbeat.sdk.following.responses import FailedTask
 from wingbeat.sdk.following.reuse import cache_warnings, fetch_recovery
-from wingbeat.sdk.following.source import with_server
 from wingbeat.sdk.secret_values import MASK
 
 if TYPE_CHECKING:
@@ -55,10 +56,19 @@ def as_json(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> dict[str, An
         "phase": outcome["phase"],
         "seconds": outcome["seconds"],
         "outputs": outputs["values"] if outputs and not outputs["problem"] else None,
-        "error": with_server(error, run.flyte_command) or None,
-        "failures": [{**each, "inputs": each["inputs"]["values"]} for each in outcome["failures"]],
+        "error": adapted(error, run.selection) or None,
+        "failures": [_failure_as_json(run, each) for each in outcome["failures"]],
         "continue": _continuation(run, outcome, own) or None,
         "caps": outcome.get("caps"),
         "warnings": list(dict.fromkeys(warnings)),
         "recovery": recovery if recovery["source"] else None,
+    }
+
+
+def _failure_as_json(run: Run, failure: FailedTask) -> dict[str, Any]:
+    return {
+        **failure,
+        "inputs": failure["inputs"]["values"],
+        "error": adapted(failure["error"], run.selection),
+        "traceback": adapted(failure["traceback"], run.selection),
     }

@@ -9,13 +9,12 @@ import contextlib
 import hashlib
 import json
 import os
-import shlex
 from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from wingbeat.cli.errors import command
 from wingbeat.cli.following.connection import Run
+from wingbeat.sdk.commands import command, in_folder
 from wingbeat.sdk.secret_values import MASK
 
 KEPT = 500
@@ -49,8 +48,8 @@ def continuation(
         except (OSError, RuntimeError, ValueError, TypeError):
             arguments = [*run.connection.options, *reconstructed]
     arguments = _without_secrets(arguments, secret_options)
-    line = f"{command('wingbeat', 'run', '--recover', run.name)} {' '.join(map(_quoted, arguments))}"
-    return line if folder == Path.cwd() else f"cd {_quoted(str(folder))} && {line}"
+    line = command("wingbeat", "run", "--recover", run.name, *arguments)
+    return line if folder == Path.cwd() else in_folder(folder, line)
 
 
 def _without_secrets(arguments: Sequence[str], secret_options: Sequence[str]) -> list[str]:
@@ -69,14 +68,3 @@ def _without_secrets(arguments: Sequence[str], secret_options: Sequence[str]) ->
         else:
             shown.append(word)
     return shown
-
-
-def _quoted(word: str) -> str:
-    """Control characters are written as Bash and Zsh read them, so that printing the word changes nothing."""
-    if word.isprintable():
-        return shlex.quote(word)
-    escaped = (
-        each if each.isprintable() and each not in "\\'" else "".join(f"\\x{byte:02x}" for byte in os.fsencode(each))
-        for each in word
-    )
-    return f"$'{''.join(escaped)}'"

@@ -30,6 +30,7 @@ from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import from_micros
 from wingbeat.resources import normalize_org
+from wingbeat.sdk import advice
 from wingbeat.storage import frames_for_clients
 
 T = TypeVar("T")
@@ -54,9 +55,10 @@ class ArtifactApi(ArtifactService):  # type: ignore[misc]
         user = caller_name(self._user)
         artifact, new = await self._db.write(lambda c: versions.put(c, name, version, spec, user))
         if not new and artifact.spec != spec:
+            inspect = advice.INSPECT_ARTIFACT(advice.Scope(name[1], name[2]), artifact=name[3], version=version)
             raise Exists(
                 f"artifact {name[3]}@{version} already exists in {name[1]}/{name[2]}; publish another version, or "
-                f"inspect it: flyte get artifact {name[3]} {version}"
+                f"{inspect}"
             )
         return CreateArtifactResponse(artifact=_for_clients(artifact))
 
@@ -186,5 +188,6 @@ def _scope(request: Any) -> tuple[list[str], list[Any]]:
 def _missing(name: Name, version: str = specs.LATEST) -> Missing:
     _, project, domain, short = name
     what = short if version == specs.LATEST else f"{short}@{version}"
-    more = "" if version == specs.LATEST else f" {short}"
-    return Missing(f"artifact {what} not found in {project}/{domain}; list artifacts with: flyte get artifact{more}")
+    scope = advice.Scope(project, domain)
+    listing = advice.LIST_ARTIFACTS(scope) if version == specs.LATEST else advice.LIST_VERSIONS(scope, artifact=short)
+    return Missing(f"artifact {what} not found in {project}/{domain}; {listing}")

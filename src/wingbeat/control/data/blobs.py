@@ -28,7 +28,7 @@ async def _read(storage: Storage, uri: str, what: str) -> bytes:
     try:
         return await storage.get(uri, limit=MAX_READ_BYTES)
     except ObjectMissing:
-        raise Missing(f"the {what} are missing from storage: {uri}. Run it again: flyte run ...") from None
+        raise Missing(f"the {what} are missing from storage: {uri}. Run it again") from None
     except ValueError:
         raise NotNow(f"the {what} at {uri} are larger than {MAX_READ_BYTES} bytes; read the file directly") from None
 

@@ -22,6 +22,7 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.blobs import bundle_uri
 from wingbeat.control.data.uploads import first_damaged
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
+from wingbeat.sdk import advice
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 from wingbeat.storage.transfer import reading
 
@@ -35,7 +36,7 @@ KEPT_ANSWERS = 1000
 _GZIP = b"\x1f\x8b"
 _BROKEN = (tarfile.TarError, EOFError, zlib.error, ValueError)
 
-_ANEW = "To upload it again: run `flyte delete local-cache`, then submit (or deploy) it again"
+_ANEW = f"Before you submit or deploy it again, {advice.CLEAR_CACHE()}"
 
 Key = tuple[str, dt.datetime, int]
 """URI, time of the last change, size."""
@@ -87,7 +88,7 @@ class Bundles:
         except (ObjectMissing, OutsideStorage):
             raise NotNow(
                 f"the code of task {name} is not in this server's storage ({uri}): it was uploaded to another data "
-                "folder, or before a reset. Run `flyte delete local-cache`, then submit (or deploy) it again"
+                f"folder, or before a reset. {_ANEW}"
             ) from None
         key = (uri, found.modified_at, found.size)
         problem = self._answers.get(key)

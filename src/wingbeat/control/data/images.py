@@ -25,7 +25,8 @@ from wingbeat.auth import Role, caller
 from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.images.resolve import BUILDER, reference
 from wingbeat.images.store import Environment
-from wingbeat.resources import ActionPhase, ActionRecord
+from wingbeat.resources import ActionPhase, ActionRecord, RunId
+from wingbeat.sdk import advice
 
 PROJECT = "system"
 DOMAIN = "production"
@@ -134,9 +135,9 @@ def refuse_outputs_of_failed_build(record: ActionRecord) -> None:
     if task is None or task.project != PROJECT or task.name != TASK_NAME:
         return
     if record.phase is ActionPhase.ABORTED:
-        raise _failed(record.id.run, f"its build was aborted: {record.abort_reason or 'no reason was given'}")
+        raise _failed(record.id.run_id, f"its build was aborted: {record.abort_reason or 'no reason was given'}")
     if record.phase in (ActionPhase.FAILED, ActionPhase.TIMED_OUT):
-        raise _failed(record.id.run, record.error.message if record.error else "no error was reported")
+        raise _failed(record.id.run_id, record.error.message if record.error else "no error was reported")
 
 
 def tell_failed_build(details: Any) -> None:
@@ -146,15 +147,16 @@ def tell_failed_build(details: Any) -> None:
     what it is told then: the one place where these words reach whoever called `flyte run`."""
     if not is_build(details.task.task_template):
         return
-    run = details.id.run.name
+    id = details.id.run
+    run = RunId(id.org, id.project, id.domain, id.name)
     if details.status.phase == phase_pb2.ACTION_PHASE_ABORTED:
         raise _failed(run, f"its build was aborted: {details.abort_info.reason or 'no reason was given'}")
     if details.status.phase in (phase_pb2.ACTION_PHASE_FAILED, phase_pb2.ACTION_PHASE_TIMED_OUT):
         raise _failed(run, details.error_info.message or "no error was reported")
 
 
-def _failed(run: str, why: str) -> NotNow:
-    return NotNow(f"the image could not be built: {why}\nfull log: flyte get logs {run}")
+def _failed(run: RunId, why: str) -> NotNow:
+    return NotNow(f"the image could not be built: {why}\n{advice.BUILD_LOG(run, run=run.run)}")
 
 
 class ImageApi(ImageService):  # type: ignore[misc]

@@ -119,12 +119,11 @@ def complete(inputs: Any, task_spec: Any, task_name: str) -> tuple[Any, bool]:
     """`inputs` with defaults for what is missing, and whether any was added. Raises InvalidRequest that names the
     input which is missing, unknown, or of another type than the interface says."""
     variables = {v.key: v.value for v in task_spec.task_template.interface.inputs.variables}
-    again = f"flyte run ... {task_name.rpartition('.')[2]}"
     given = {named.name: named.value for named in inputs.literals}
     for name in given:
         if name not in variables:
             has = f"its inputs are {', '.join(variables)}" if variables else "it takes none"
-            raise InvalidRequest(f"task {task_name} has no input {name!r}; {has}, see: {again} --help")
+            raise InvalidRequest(f"task {task_name} has no input {name!r}; {has}")
     result = Inputs()
     result.CopyFrom(inputs)
     filled_later = {pair.value for pair in inputs.context if pair.key == KICKOFF_KEY}
@@ -141,13 +140,13 @@ def complete(inputs: Any, task_spec: Any, task_name: str) -> tuple[Any, bool]:
             else:
                 raise InvalidRequest(
                     f"task {task_name} is missing the required input {name!r} ({describe_type(variable.type)}); pass "
-                    f"it: {again} --{name} VALUE"
+                    f"it with --{name} VALUE"
                 )
             result.literals.add(name=name, value=given[name])
             added = True
         if not fits(given[name], variable.type):
             raise InvalidRequest(
                 f"the input {name!r} of task {task_name} must be {describe_type(variable.type)}, not "
-                f"{describe_value(given[name])}; correct it: {again} --{name} VALUE"
+                f"{describe_value(given[name])}; correct the value of --{name}"
             )
     return result, added

@@ -37,5 +37,5 @@ async def check_copied_inputs(storage: Storage, inputs: Any) -> None:
     if damaged := await first_damaged(storage, *uris):
         raise NotNow(
             f"the input file {damaged} is truncated, or was changed after its upload. Upload it again by starting a "
-            "run with it: flyte run ..."
+            "run with it"
         )

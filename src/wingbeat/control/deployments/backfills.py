@@ -25,6 +25,7 @@ from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import from_micros, to_micros
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.sdk import advice
 
 TOPIC = "backfills"
 ACTIVE = "state IN ('running', 'cancelling')"
@@ -138,10 +139,8 @@ def _insert(c: Connection, key: Key, times: list[BackfillTime], request: Backfil
     for id, state in c.query(f"SELECT id, state FROM backfills WHERE {KEY} AND {ACTIVE}", key):
         planned = c.query("SELECT due_at FROM backfill_times WHERE backfill = ? ORDER BY due_at", (id,))
         if state != "running" or [from_micros(due) for (due,) in planned] != [each.due for each in times]:
-            raise NotNow(
-                f"trigger {key[4]!r} already has the unfinished backfill {id}; wait for it, or cancel it: wingbeat "
-                f"backfill --cancel {id}"
-            )
+            cancel = advice.CANCEL_BACKFILL(advice.Scope(key[1], key[2]), backfill=id)
+            raise NotNow(f"trigger {key[4]!r} already has the unfinished backfill {id}; wait for it, or {cancel}")
         c.execute("UPDATE backfills SET concurrency = ? WHERE id = ?", (request.concurrency, id))
         c.notify(TOPIC, "")
         return _get(c, request.scope, id)
@@ -167,7 +166,10 @@ def _get(c: Connection, scope: tuple[str, str, str], id: str) -> Backfill:
     columns = "task_name, name, first_at, last_at, concurrency, state, error, created_by"
     rows = c.query(f"SELECT {columns} FROM backfills WHERE {_SCOPE} AND id = ?", (*scope, id))
     if not rows:
-        raise Missing(f"backfill {id[:60]!r} not found in {scope[1]}/{scope[2]}; list backfills: wingbeat backfill")
+        raise Missing(
+            f"backfill {id[:60]!r} not found in {scope[1]}/{scope[2]}; "
+            f"{advice.LIST_BACKFILLS(advice.Scope(scope[1], scope[2]))}"
+        )
     task, trigger, first, last, concurrency, state, error, user = rows[0]
     counts = c.query("SELECT state, COUNT(*) FROM backfill_times WHERE backfill = ? GROUP BY state", (id,))
     failed = c.query(

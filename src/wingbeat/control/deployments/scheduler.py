@@ -29,6 +29,7 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.wire import timestamp
 from wingbeat.database import Database, DatabaseUnavailable
 from wingbeat.database.times import from_micros, to_micros
+from wingbeat.sdk import advice
 
 log = logging.getLogger(__name__)
 
@@ -71,7 +72,7 @@ def missed_times(schedule: Schedule, since: dt.datetime, last: dt.datetime) -> T
     """The series of missed ticks after `since` that ends with `last`."""
     times = list(islice(times_between(schedule, since, last), MAX_COUNTED))
     count = f"{'at least ' if len(times) == MAX_COUNTED else ''}{len(times)} time{'s' * (len(times) > 1)}"
-    detail = f"{count} passed while the server was down or could not start runs; see: wingbeat backfill --help"
+    detail = f"{count} passed while the server was down or could not start runs; {advice.BACKFILL_HELP()}"
     return Tick(last, times[0], "missed", detail, count=len(times))
 
 

@@ -39,6 +39,7 @@ from wingbeat.database.paging import SortKey
 from wingbeat.database.times import from_micros, to_micros
 from wingbeat.execution.fields import Mode, carry_over, newer_text
 from wingbeat.resources import TaskId, normalize_org
+from wingbeat.sdk import advice
 
 log = structlog.get_logger("wingbeat.control")
 
@@ -107,8 +108,8 @@ def current_specs(c: Connection, id: TaskId, since: dt.datetime) -> list[bytes]:
 
 def missing_task(id: TaskId) -> Missing:
     return Missing(
-        f"task {id.name!r} version {id.version!r} not found in {id.project}/{id.domain}; deploy it, or list tasks "
-        "with: flyte get task"
+        f"task {id.name!r} version {id.version!r} not found in {id.project}/{id.domain}; deploy it, or "
+        f"{advice.LIST_TASKS(id)}"
     )
 
 

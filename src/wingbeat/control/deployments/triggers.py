@@ -45,6 +45,7 @@ from wingbeat.database.paging import SortKey
 from wingbeat.database.times import from_micros, optional_time, to_micros
 from wingbeat.execution.fields import Mode, carry_over
 from wingbeat.resources import normalize_org
+from wingbeat.sdk import advice
 from wingbeat.sdk.queues import own_queue
 
 log = structlog.get_logger("wingbeat.control")
@@ -219,7 +220,9 @@ def _status(row: tuple[Any, ...]) -> Any:
 
 def missing_trigger(key: Key) -> Missing:
     task = f" of task {key[3]}" if key[3] else ""
-    return Missing(f"trigger {key[4]!r}{task} not found in {key[1]}/{key[2]}; list triggers with: flyte get trigger")
+    return Missing(
+        f"trigger {key[4]!r}{task} not found in {key[1]}/{key[2]}; {advice.LIST_TRIGGERS(advice.Scope(key[1], key[2]))}"
+    )
 
 
 def trigger_key(name: Any) -> Key:

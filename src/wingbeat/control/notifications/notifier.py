@@ -157,16 +157,16 @@ class Notifier:
         words = []
         for name in sorted({rule.delivery_config_name for rule in rules} - {"", *self._deliveries}):
             words.append(
-                f"no notification will be sent to {name!r}: no delivery of that name is configured; add it: "
-                f"{start_command} --deliveries {name}=URL"
+                f"no notification will be sent to {name!r}: no delivery of that name is configured; add it with the "
+                f"server option --deliveries {name}=URL"
             )
         by_mail = any(rule.delivery_template.HasField("email") for rule in rules) or any(
             self._deliveries.get(rule.delivery_config_name, "").startswith("mailto:") for rule in rules
         )
         if by_mail and self._mails is None:
             words.append(
-                "no emails will be sent: no mail server is configured; set one: "
-                f"WINGBEAT_MAIL_SERVER=smtp://USER:PASSWORD@HOST:587 {start_command}"
+                "no emails will be sent: no mail server is configured; set "
+                f"WINGBEAT_MAIL_SERVER=smtp://USER:PASSWORD@HOST:587 for `{start_command}`"
             )
         return words
 

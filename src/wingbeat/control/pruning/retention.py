@@ -32,6 +32,7 @@ from wingbeat.database.removals import has_records, has_root, remove_records
 from wingbeat.engine import finalized
 from wingbeat.pacing import batches, paced
 from wingbeat.resources import RunId, TaskAction
+from wingbeat.sdk import advice
 from wingbeat.sdk.walker import printable
 from wingbeat.storage import ObjectInfo, ObjectMissing, OutsideStorage, Storage
 from wingbeat.storage.protocol import MAX_READ_BYTES, EntryUnusable
@@ -432,8 +433,7 @@ def _end_of(run: RunId, ends: Mapping[RunId, int | None]) -> int:
         raise missing_run(run)
     end = ends[run]
     if end is None:
-        abort = f"flyte abort run {run.run} --project {run.project} --domain {run.domain}"
-        raise NotNow(f"run {run.run!r} is still running; abort it first: {abort}")
+        raise NotNow(f"run {run.run!r} is still running; {advice.ABORT_RUN(run, run=run.run)}")
     return end
 
 
@@ -443,7 +443,7 @@ def _interrupted(c: Connection) -> dict[RunId, list[str]]:
 
 def _check_project(c: Connection, project: str) -> None:
     if "\0" in project or not c.query("SELECT 1 FROM projects WHERE id = ?", (project,)):
-        raise Missing(f"project {project[:100]!r} not found; list projects with: flyte get project")
+        raise Missing(f"project {project[:100]!r} not found; {advice.LIST_PROJECTS()}")
 
 
 def _evict(c: Connection, until: int, within: Within) -> None:

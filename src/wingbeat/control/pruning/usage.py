@@ -23,6 +23,7 @@ from wingbeat.database import Connection, Database, get_blob, list_attempts
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.resources import ActionType, RunId
 from wingbeat.resources.event_data import Usage
+from wingbeat.sdk import advice
 from wingbeat.storage import ObjectInfo, Storage
 
 _RUN = "org = ? AND project = ? AND domain = ? AND run = ?"
@@ -71,7 +72,7 @@ class UsageReport:
         rows = await self._db.read(lambda c: c.query("SELECT org, id FROM projects ORDER BY id"))
         projects = [row for row in rows if request.project in ("", row[1]) and caller().may(Role.VIEWER, row[1])]
         if request.project and not projects:
-            raise Missing(f"project {request.project[:100]!r} not found; list projects with: flyte get project")
+            raise Missing(f"project {request.project[:100]!r} not found; {advice.LIST_PROJECTS()}")
         async with self._one_at_a_time:
             stored, since = await self._storage.stored(), now_micros() - int(request.seconds * 1e6)
             return [await self._project(org, name, stored, since) for org, name in projects]

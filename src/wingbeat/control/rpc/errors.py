@@ -24,6 +24,7 @@ from wingbeat import stores
 from wingbeat.auth import ALL_PROJECTS, Denied, Role, Unauthenticated, caller
 from wingbeat.database import BadQuery, DatabaseUnavailable, RecordNotFound
 from wingbeat.database.group import retrying_reads
+from wingbeat.sdk import advice
 from wingbeat.storage import ObjectMissing, OutsideStorage, StorageUnavailable
 from wingbeat.text import encodable
 
@@ -39,7 +40,7 @@ SECONDS = Histogram(
 _requests = cache(REQUESTS.labels)
 _seconds = cache(SECONDS.labels)
 
-CLIENT = "check that the client is Flyte 2: flyte --version"
+CLIENT = advice.CHECK_CLIENT()
 """What to look at after a request that the SDK would not have sent."""
 
 

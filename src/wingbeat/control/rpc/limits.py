@@ -35,7 +35,7 @@ def request_limit(path: str, content_type: bytes, principal: Principal) -> int:
 
 
 def too_large(what: str, limit: int, when: str = "") -> ConnectError:
-    advice = "pass large values as files (flyte.io.File): flyte run ... --NAME FILE"
+    advice = "pass large values as files (flyte.io.File)"
     if limit in (SMALL, SMALL_JSON):
         advice = "that is the limit of this method for your role; send less at a time"
     return ConnectError(Code.RESOURCE_EXHAUSTED, f"{what} is larger than {limit} bytes{when}; {advice}")

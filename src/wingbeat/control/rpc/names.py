@@ -8,6 +8,7 @@ import secrets
 
 from wingbeat.control.rpc.errors import InvalidRequest, Missing
 from wingbeat.resources import ActionId, RunId
+from wingbeat.sdk import advice
 
 MAX_RUN_NAME = 30
 _RUN_NAME = re.compile(r"[a-z]([-a-z0-9]*[a-z0-9])?")
@@ -22,12 +23,12 @@ def check_run_name(name: str) -> None:
     if len(name) > MAX_RUN_NAME:
         raise InvalidRequest(
             f"the run name {name[:60]!r} has {len(name)} characters; at most {MAX_RUN_NAME} are allowed; for example: "
-            f"flyte run --name {_mended(name)} ..."
+            f"--name {_mended(name)}"
         )
     if not _RUN_NAME.fullmatch(name):
         raise InvalidRequest(
             f"the run name {name!r} is not valid: use lowercase letters, digits and '-', start with a letter and end "
-            f"with a letter or digit; for example: flyte run --name {_mended(name)} ..."
+            f"with a letter or digit; for example: --name {_mended(name)}"
         )
 
 
@@ -49,13 +50,13 @@ def check_action_name(name: str) -> None:
 
 
 def missing_run(run: RunId) -> Missing:
-    return Missing(f"run {run.run!r} not found in {run.project}/{run.domain}; list runs with: flyte get run")
+    return Missing(f"run {run.run!r} not found in {run.project}/{run.domain}; {advice.LIST_RUNS(run)}")
 
 
 def missing_action(id: ActionId) -> Missing:
     return Missing(
-        f"action {id.action!r} not found in run {id.run!r} of {id.project}/{id.domain}; list actions with: flyte get "
-        f"action {id.run}"
+        f"action {id.action!r} not found in run {id.run!r} of {id.project}/{id.domain}; "
+        f"{advice.LIST_ACTIONS(id, run=id.run)}"
     )
 
 

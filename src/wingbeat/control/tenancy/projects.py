@@ -30,6 +30,7 @@ from wingbeat.control.tenancy.stored_settings import Check
 from wingbeat.database import Connection, Database
 from wingbeat.database.paging import UNLIMITED, Page, SortKey
 from wingbeat.resources import normalize_org
+from wingbeat.sdk import advice
 
 _ID = re.compile(r"[A-Za-z0-9][-_.A-Za-z0-9]{0,62}")
 _FILTER = re.compile(r"\s*(\w+)\(\s*(\w+)\s*,\s*(.*?)\s*\)\s*")
@@ -79,14 +80,11 @@ class Projects:
             )
             known = [row for row in known if caller().may(Role.VIEWER, row[0])]
             there = f"available: {', '.join(r[0] for r in known)}" if known else f"organization {org} has none"
-            raise Missing(
-                f"project {project!r} not found ({there}); create it with: flyte create project --id {project} --name "
-                f"{project}"
-            )
+            raise Missing(f"project {project!r} not found ({there}); {advice.CREATE_PROJECT(project=project)}")
         if domain not in self._domains:
             raise Missing(
-                f"domain {domain!r} not found in project {project!r} (available: {', '.join(self._domains)}); use one "
-                f"of them: flyte run --domain {next(iter(self._domains), 'DOMAIN')} ..."
+                f"domain {domain!r} not found in project {project!r} (available: {', '.join(self._domains)}); choose "
+                "one with --domain"
             )
         _refuse_archived(project, rows[0][0])
 
@@ -106,7 +104,7 @@ def check_not_archived(c: Connection, org: str, project: str) -> None:
 
 def _refuse_archived(project: str, state: int) -> None:
     if state in _ARCHIVED:
-        raise NotNow(f"project {project!r} is archived; restore it with: flyte update project --unarchive {project}")
+        raise NotNow(f"project {project!r} is archived; {advice.UNARCHIVE_PROJECT(project=project)}")
 
 
 def _insert(c: Connection, org: str, project: Any) -> bool:
@@ -138,7 +136,7 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
                 "characters"
             )
         if not await self._db.write(lambda c: _insert(c, normalize_org(project.org), project)):
-            raise Exists(f"project {project.id!r} already exists; inspect it: flyte get project {project.id}")
+            raise Exists(f"project {project.id!r} already exists; {advice.INSPECT_PROJECT(project=project.id)}")
         return CreateProjectResponse()
 
     async def update_project(self, request: Any, ctx: Any) -> Any:
@@ -165,7 +163,7 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
                 "WHERE org = ? AND id = ?",
                 values,
             ):
-                raise Missing(f"project {project.id!r} not found; list projects with: flyte get project")
+                raise Missing(f"project {project.id!r} not found; {advice.LIST_PROJECTS()}")
             return [hook(c, normalize_org(project.org), project.id, user) for hook in hooks]
 
         for committed in await self._db.write(job):
@@ -181,7 +179,7 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
             )
         )
         if not rows:
-            raise Missing(f"project {request.id!r} not found; list projects with: flyte get project")
+            raise Missing(f"project {request.id!r} not found; {advice.LIST_PROJECTS()}")
         return GetProjectResponse(project=self._projects.message(rows[0]))
 
     async def list_projects(self, request: Any, ctx: Any) -> Any:

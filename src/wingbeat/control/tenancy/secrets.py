@@ -34,6 +34,7 @@ from wingbeat.database import Database
 from wingbeat.database.paging import UNLIMITED, Page, SortKey
 from wingbeat.database.times import from_micros
 from wingbeat.resources import RunId, normalize_org
+from wingbeat.sdk import advice
 from wingbeat.storage.keyfile import load_key
 
 _NAME = re.compile(r"[-a-zA-Z0-9_]+")
@@ -100,10 +101,9 @@ class Vault:
         try:
             return self._cipher.decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], "\0".join(key).encode())
         except InvalidTag:
-            secret = _arguments(key)
             raise KeyUnusable(
                 f"the secret {key[3]!r} cannot be decrypted: {self._key_file} is not the key it was encrypted with. "
-                f"Restore that key, or recreate the secret: flyte delete secret {secret}; flyte create secret {secret}"
+                f"Restore that key, or create the secret again; {advice.DELETE_SECRET(_scope(key), secret=key[3])}"
             ) from None
 
     async def create(self, key: Key, value: bytes, type: int) -> bool:
@@ -163,8 +163,8 @@ class Vault:
             if rows:
                 return self._open(key, bytes(rows[0][0]))
         raise Missing(
-            f"secret {name!r} not found in project {project}, domain {domain} or globally; create it with: flyte "
-            f"create secret {_arguments((org, project, domain, name))}"
+            f"secret {name!r} not found in project {project}, domain {domain} or globally; "
+            f"{advice.CREATE_SECRET(advice.Scope(project, domain), secret=name)}"
         )
 
     async def current(self, run: RunId, group: str, key: str) -> bytes | None:
@@ -183,26 +183,26 @@ class SecretApi(SecretService):  # type: ignore[misc]
         check_lengths(request)
         key, value = _key(request.id), _value(request.secret_spec)
         if not await self._keeper.create(key, value, request.secret_spec.type):
-            raise Exists(f"secret {key[3]!r} already exists; delete it first: flyte delete secret {_arguments(key)}")
+            raise Exists(f"secret {key[3]!r} already exists; {advice.DELETE_SECRET(_scope(key), secret=key[3])}")
         return CreateSecretResponse()
 
     async def update_secret(self, request: Any, ctx: Any) -> Any:
         key, value = _key(request.id), _value(request.secret_spec)
         if not await self._keeper.update(key, value, request.secret_spec.type):
-            raise Missing(f"secret {key[3]!r} not found in this scope; list secrets with: flyte get secret")
+            raise Missing(f"secret {key[3]!r} not found in this scope; {advice.LIST_SECRETS(_scope(key))}")
         return UpdateSecretResponse()
 
     async def get_secret(self, request: Any, ctx: Any) -> Any:
         key = _key(request.id)
         kept = await self._keeper.get(key)
         if kept is None:
-            raise Missing(f"secret {key[3]!r} not found in this scope; list secrets with: flyte get secret")
+            raise Missing(f"secret {key[3]!r} not found in this scope; {advice.LIST_SECRETS(_scope(key))}")
         return GetSecretResponse(secret=_message(kept))
 
     async def delete_secret(self, request: Any, ctx: Any) -> Any:
         key = _key(request.id)
         if not await self._keeper.delete(key):
-            raise Missing(f"secret {key[3]!r} not found in this scope; list secrets with: flyte get secret")
+            raise Missing(f"secret {key[3]!r} not found in this scope; {advice.LIST_SECRETS(_scope(key))}")
         return DeleteSecretResponse()
 
     async def list_secrets(self, request: Any, ctx: Any) -> Any:
@@ -223,10 +223,8 @@ def _key(id: Any) -> Key:
     return normalize_org(id.organization), id.project, id.domain, id.name
 
 
-def _arguments(key: Key) -> str:
-    """For `flyte create secret` and `flyte delete secret`, where a name alone means the global secret."""
-    _, project, domain, name = key
-    return name + (f" --project {project}" if project else "") + (f" --domain {domain}" if domain else "")
+def _scope(key: Key) -> advice.Scope:
+    return advice.Scope(project=key[1], domain=key[2])
 
 
 def _value(spec: Any) -> bytes:

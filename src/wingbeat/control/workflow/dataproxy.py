@@ -190,7 +190,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
             # A restore at another path changes them too, but keeps all values. A rerun would fill in defaults.
             declared = TaskSpec.FromString(await self._specs.of(record)).task_template.interface.inputs.variables
             if len(inputs.literals) < len(declared):
-                raise NotNow(f"the inputs at {record.input_uri} are truncated. Start a new run: flyte run ...")
+                raise NotNow(f"the inputs at {record.input_uri} are truncated. Start a new run")
         return inputs
 
     async def create_download_link(self, request: Any, ctx: Any) -> Any:
@@ -203,7 +203,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
         try:
             await self._storage.head(uri)
         except ObjectMissing:
-            raise Missing(f"{uri} is missing from storage; run the task again: flyte run ...") from None
+            raise Missing(f"{uri} is missing from storage; run the task again") from None
         expires = self._expires(request)
         response = CreateDownloadLinkResponse()
         response.pre_signed_urls.signed_url.append(self._links.download_url(uri, expires))

@@ -21,6 +21,7 @@ from wingbeat.pacing import BATCH, batches
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, RunId
 from wingbeat.resources import copy as copy_action
 from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, ANNOTATION_ABORTED_BY
+from wingbeat.sdk import advice
 from wingbeat.stores import Conflict, NotFound, Store
 from wingbeat.stores.bulk import delete_all, pages
 
@@ -75,8 +76,7 @@ class Aborts:
         if record.tracked and not record.phase.terminal:
             raise NotNow(
                 f"action {id.action!r} of run {id.run!r} runs outside of this server, which cannot terminate it; stop "
-                f"the whole program where it runs (Ctrl-C). If it has already exited: flyte abort run {id.run} "
-                f"--project {id.project} --domain {id.domain}"
+                f"the whole program where it runs (Ctrl-C). {advice.ABORT_EXITED_RUN(id, run=id.run)}"
             )
         marked = 1
         while batch := doomed[marked : marked + BATCH]:

@@ -20,6 +20,7 @@ from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, TERMINAL_PHASES, Action
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
 from wingbeat.scheduling.pauses import Pause, Pauses
 from wingbeat.scheduling.queues import configured_name
+from wingbeat.sdk import advice
 from wingbeat.stores import Store, StoreError
 from wingbeat.stores.bulk import pages
 
@@ -191,7 +192,7 @@ def _check_run(c: Connection, run: RunId) -> None:
         raise missing_run(run)
     where = f"run {run.run!r} in {run.project}/{run.domain}"
     if root.phase.terminal:
-        raise NotNow(f"{where} has ended, so it cannot be paused or resumed; see how: flyte get run {run.run}")
+        raise NotNow(f"{where} has ended, so it cannot be paused or resumed; {advice.INSPECT_RUN(run, run=run.run)}")
     if root.tracked:
         raise NotNow(f"{where} is a tracked run, whose actions this server does not start; stop its program instead")
 

@@ -56,6 +56,7 @@ from wingbeat.resources.event_data import NotReused, ReuseWarning
 from wingbeat.resources.records import Rerun
 from wingbeat.resources.reuse import LABEL_RERUN
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_RECOVER_FROM
+from wingbeat.sdk import advice
 from wingbeat.storage import Storage
 from wingbeat.text import safe
 
@@ -124,8 +125,7 @@ class Recovery:
         if (source.project, source.domain) != (run.project, run.domain):
             raise InvalidRequest(
                 f"the run {source.run!r} of {source.project}/{source.domain} cannot be recovered in "
-                f"{run.project}/{run.domain}; recover it where it ran: flyte rerun --project {source.project} --domain "
-                f"{source.domain} {source.run} --recover"
+                f"{run.project}/{run.domain}; {advice.RECOVER_RUN(source, run=source.run)}"
             )
         caller().require(Role.VIEWER, source.project, "recovering a run")
         if not (chain := await self._chain(source)):

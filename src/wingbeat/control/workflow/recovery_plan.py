@@ -21,6 +21,7 @@ from wingbeat.resources.reuse import (
     LABEL_REUSE,
     LABEL_REUSE_UNCHANGED,
 )
+from wingbeat.sdk import advice
 
 _LISTED = 20
 _PLANNED_NAMES = 1000
@@ -131,7 +132,7 @@ def take_labels(run_spec: Any, run: RunId) -> Any | None:
     if not (name := labels.pop(LABEL_RECOVER_FROM).strip()) or "/" in name:
         raise InvalidRequest(
             f"the label {LABEL_RECOVER_FROM} must be the name of a run in {run.project}/{run.domain}, not "
-            f"{name[:100]!r}; list them with: flyte get run"
+            f"{name[:100]!r}; {advice.LIST_RUNS(run)}"
         )
     if recovers and relation.related_to.name != name:
         raise InvalidRequest(

@@ -57,6 +57,7 @@ from wingbeat.resources import (
 from wingbeat.resources.grants import DataGrant
 from wingbeat.resources.reuse import LABEL_RECOVER_FROM, RecoveryPlan
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE, ANNOTATION_RUN_QUEUE, ANNOTATION_SERIAL_TRIGGER
+from wingbeat.sdk import advice
 from wingbeat.sdk.queues import own_queue
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, frames_for_tasks
 from wingbeat.stores import AlreadyExists, Store
@@ -121,8 +122,7 @@ class Submission:
         """The record of the new run's root action. Raises ControlError; nothing of the run is stored then."""
         if self._draining:
             raise Draining(
-                f"the server {self._settings.endpoint} is shutting down and accepts no new runs; start it again: "
-                "wingbeat up"
+                f"the server {self._settings.endpoint} is shutting down and accepts no new runs; start it again"
             )
         run = await self.identity(request)
         id = run.action(ROOT_ACTION)
@@ -364,8 +364,8 @@ class Submission:
         with contextlib.suppress(RecordNotFound):
             if (await self._records.get(before.action(ROOT_ACTION))).tracked:
                 raise InvalidRequest(
-                    f"run {before.run!r} was only tracked here, and its code is where it ran; start it from there: "
-                    f"flyte run FILE {wanted.task.name.rpartition('.')[2]}"
+                    f"run {before.run!r} was only tracked here, and its code is where it ran; start the task "
+                    f"{wanted.task.name.rpartition('.')[2]} from there"
                 )
 
     async def _check_raw_data(self, prefix: str) -> None:
@@ -404,8 +404,8 @@ class Submission:
 
 def exists(run: RunId) -> Exists:
     return Exists(
-        f"run {run.run!r} already exists in {run.project}/{run.domain}; choose another name, or inspect it: flyte get "
-        f"run {run.run}"
+        f"run {run.run!r} already exists in {run.project}/{run.domain}; choose another name, or "
+        f"{advice.INSPECT_RUN(run, run=run.run)}"
     )
 
 

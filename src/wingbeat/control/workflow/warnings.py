@@ -37,8 +37,8 @@ def unknown_queue(queue: str, settings: ControlSettings) -> list[str]:
             where = f"tasks that request resources get the job options of {settings.resource_queue!r}"
         return [f"queue {queue!r} not found ({known}), so {where}; add it to slurm_queues"]
     return [
-        f"queue {queue!r} not found ({known}), so no queue limit or priority applies; add it: "
-        f"{settings.start_command} --queues {queue}=LIMIT"
+        f"queue {queue!r} not found ({known}), so no queue limit or priority applies; add it with the server option "
+        f"--queues {queue}=LIMIT"
     ]
 
 

@@ -40,6 +40,7 @@ from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE
+from wingbeat.sdk import advice
 
 TASK_TYPE = "wingbeat-image-build"
 POD_TEMPLATE = "wingbeat-builder"
@@ -98,7 +99,7 @@ class BuildPlugin(PodPlugin):
         force = context.action.metadata.annotations.get(ANNOTATION_CACHE_OVERWRITE) == "true"
         label = digest_of([target])
         if other := self._claim(label, context):
-            reason = f"run {other} is building the same image: flyte get logs {other}"
+            reason = f"run {other} is building the same image; {advice.BUILD_LOG(context.id, run=other)}"
             raise NotYet(Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=POLL_SECONDS))
         try:
             found, own = await registry.find(target), await registry.logins()

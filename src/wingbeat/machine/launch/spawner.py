@@ -171,8 +171,7 @@ def secret_files_unsupported(where: str, problem: str) -> LaunchError:
     return LaunchError(
         "SecretFilesUnsupported",
         f"It requests file secrets in {SECRETS_FOLDER}, but mount namespaces are not available on {where} "
-        f"({problem}). Use environment variables: flyte.Secret(key=..., as_env_var=...), and run it again: "
-        "flyte run ...",
+        f"({problem}). Use environment variables: flyte.Secret(key=..., as_env_var=...), and run it again",
     )
 
 

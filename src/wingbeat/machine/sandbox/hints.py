@@ -36,15 +36,16 @@ def with_sandbox_hint(message: str, storage: str = "") -> str:
             if not any(layout.is_below(path, own) for own in (layout.HOME, "/dev", "/proc", "/usr", "/bin")):
                 verb, suffix = ("writes only to", ":rw") if "read-only" in line.lower() else ("sees only", "")
                 return (
-                    f"{message}\nThis ran in a sandbox, which {verb} the host paths that the server shares"
-                    f"{' as writable' if suffix else ''}. If "
-                    f"{path} is on the host, an administrator can share it or its folder: wingbeat up --share "
-                    f"PATH{suffix}"
+                    f"{message}\n"
+                    f"This ran in a sandbox, which {verb} the host paths that the server "
+                    f"shares{' as writable' if suffix else ''}. If {path} is on the host, an administrator can share "
+                    f"it or its folder with the server option --share PATH{suffix}"
                 )
     port = _LOOPBACK_PORT.search(text)
     if _PORT_ERROR.search(text) and (port or not _OTHER_HOST.search(text)):
         return (
-            f"{message}\nThis ran in a sandbox, which has its own localhost. If the service is on the host's, an "
-            f"administrator can share its port: wingbeat up --share-port {port[1] if port else 'PORT'}"
+            f"{message}\n"
+            "This ran in a sandbox, which has its own localhost. If the service is on the host's, an administrator "
+            f"can share its port with the server option --share-port {port[1] if port else 'PORT'}"
         )
     return message

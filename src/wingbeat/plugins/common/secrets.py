@@ -13,6 +13,7 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import SECRETS_FOLDER
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
+from wingbeat.sdk import advice
 from wingbeat.sdk.masking import SOURCES_VARIABLE
 
 OLD_PREFIX = "_UNION_"
@@ -56,10 +57,8 @@ def describe_absence(name: str, project: str, domain: str) -> str:
 
 def describe_missing(name: str, project: str, domain: str) -> str:
     """The suggested command has a scope, because a global secret is readable by every project."""
-    return (
-        f"{describe_absence(name, project, domain)}; "
-        f"create it: flyte create secret {name} --project {project} --domain {domain}"
-    )
+    create = advice.CREATE_SECRET(advice.Scope(project, domain), secret=name)
+    return f"{describe_absence(name, project, domain)}; {create}"
 
 
 def usable(secret: Any, value: bytes | None, *, project: str, domain: str, who: str = "the task") -> bytes:

@@ -107,8 +107,8 @@ async def choose(choice: Choice) -> str:
     missing = [engine for engine in wanted if shutil.which(TRIALS[engine][0]) is None]
     advice = f"Install one: {INSTALL[missing[-1]]}" if missing else "Fix that"
     raise NoEngine(
-        f"{'; '.join(problems)}. {advice}. Or run such commands directly on this machine, without isolation: wingbeat "
-        "up --containers host"
+        f"{'; '.join(problems)}. {advice}. Or run such commands directly on this machine, without isolation, with the "
+        "server option --containers host"
     )
 
 

@@ -108,7 +108,7 @@ class ContainerSpecs(Specs):
             raise PermanentPluginError(
                 "SandboxUnavailable",
                 f"the flyte.sandbox code of {context.id} is not run without isolation: {problem}. It needs bubblewrap "
-                "(apt-get install bubblewrap), and for network access wingbeat up --auth --isolation sandbox",
+                "(apt-get install bubblewrap), and for network access the server options --auth --isolation sandbox",
             )
         self._bubblewrap_works = True
         return confined

@@ -288,7 +288,7 @@ def missing(kind: Kind) -> PermanentPluginError:
         "OperatorMissing",
         f"tasks of type {kind.task_type!r} need {kind.operator}, which is not installed in this cluster: kubectl get "
         f"crd {kind.resource.plural}.{kind.resource.group} finds nothing. Install it (see {kind.guide}) and run the "
-        "task again: flyte run ...",
+        "task again",
     )
 
 

@@ -35,7 +35,7 @@ def with_editor(spec: LaunchSpec, key: bytes, port: int, *, in_container: bool) 
         raise PermanentPluginError(
             "DebugUnsupported",
             f"debugging needs {PROGRAM}, which is not on the server's PATH. {HOW_TO_INSTALL} and restart the server, "
-            "or debug in your own terminal: flyte run --tracked ...",
+            "or debug in your own terminal by starting the run with --tracked",
         )
     return msgspec.structs.replace(
         spec,

@@ -148,8 +148,8 @@ class ProcessPlugin:
             why = "a connector has already started its job" if has_job else "the task has no command to run"
             raise PermanentPluginError(
                 "PluginNotFound",
-                f"{problem}, and {why}. Install its plugin, or start its connector (c0 --modules MODULE) and restart "
-                "the server with: wingbeat up --connectors http://127.0.0.1:8000",
+                f"{problem}, and {why}. Install its plugin, or start its connector (c0 --modules MODULE) and use the "
+                "server option --connectors http://127.0.0.1:8000",
             )
         return (Reason(f"{problem}: it runs as a plain task, in one process", context.now, warning=True),)
 

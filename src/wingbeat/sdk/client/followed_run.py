@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
-import shlex
 import threading
 import time
 from typing import Any
@@ -12,13 +12,13 @@ from typing import Any
 from flyte._initialize import get_init_config
 from flyte.syncify import syncify
 
+from ..commands import Selection
 from ..following import ending
 from ..following.follower import Follower, View, make_view
 from ..following.responses import Ending
 from ..following.reuse import reuse_lines
 from ..following.source import NotFound
 from ..printing import echo, style, unstyled
-from ..programs import program
 from ..recovery_keys import LABEL_RECOVER_FROM
 from ..terminal_text import safe
 from .notebooks import is_notebook, with_source_lines
@@ -60,18 +60,21 @@ class ScriptRun:
     def missing(self) -> Exception:
         return NotFound(f"run {self.name!r} not found")
 
-    def flyte(self, *words: str) -> str:
-        scope = ["--project", self._id.project, "--domain", self._id.domain]
-        return f"{self.flyte_command} {shlex.join([*words, *scope])}"
-
-    @property
-    def flyte_command(self) -> str:
+    @functools.cached_property
+    def selection(self) -> Selection:
         """If the script has named no configuration, `flyte` finds the same one, and the options only pin its server."""
-        if path := get_init_config().source_config_path:
-            return shlex.join([program("flyte"), "--config", str(path)])
         session = self._routes.session
-        plain = ["--insecure"] if session.insecure else []
-        return shlex.join([program("flyte"), "--endpoint", session.endpoint, *plain])
+        scheme = "http" if session.insecure else "https"
+        address = session.endpoint.rpartition("://")[2].lstrip("/")
+        flyte = wingbeat = endpoint = ["--endpoint", f"{scheme}://{address}"]
+        if path := get_init_config().source_config_path:
+            flyte = wingbeat = ["--config", str(path)]
+        elif session.insecure:
+            flyte = [*endpoint, "--insecure"]
+        scope = ["--project", self._id.project, "--domain", self._id.domain]
+        return Selection(
+            flyte=flyte, flyte_scope=scope, following=wingbeat, following_scope=scope, administrative=endpoint
+        )
 
 
 def show(run: Any, cancelled: threading.Event) -> bool:

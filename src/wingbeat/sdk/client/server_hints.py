@@ -6,7 +6,6 @@ The hint is one more line on standard error. The SDK's message and exit code sta
 from __future__ import annotations
 
 import os
-import shlex
 import socket
 import sys
 from pathlib import Path
@@ -15,7 +14,8 @@ from urllib.parse import SplitResult, urlsplit
 
 import yaml  # type: ignore[import-untyped]
 
-from ..programs import default_data_dir, program
+from ..commands import command
+from ..programs import default_data_dir
 
 DATA_DIR_KEY = "wingbeatDataDir"
 """Written by `wingbeat init` for a data folder other than the default. It only improves suggested commands."""
@@ -51,7 +51,8 @@ def _hint(options: Any) -> str:
     if os.environ.get("FLYTE_API_KEY"):
         return ""
     if not endpoint:
-        return "No server is configured in this folder. For Wingbeat, run: wingbeat up --detach && wingbeat init"
+        start, init = command("wingbeat", "up", "--detach"), command("wingbeat", "init")
+        return f"No server is configured in this folder. For Wingbeat, run: {start} && {init}"
     address = _address(endpoint)
     if address.hostname not in ("localhost", "127.0.0.1", "::1") or not address.port:
         return ""
@@ -59,7 +60,7 @@ def _hint(options: Any) -> str:
         socket.create_connection((address.hostname, address.port), timeout=1).close()
     except ConnectionRefusedError:
         folder = "" if options.endpoint else _data_folder(Path(options.config.source))
-        start = "wingbeat up --detach" + (f" --data-dir {shlex.quote(folder)}" if folder else "")
+        start = command("wingbeat", "up", "--detach", *(("--data-dir", folder) if folder else ()))
         return f"No server is running at {address.netloc}. If it is Wingbeat's, start it: {start}"
     return ""
 
@@ -74,7 +75,7 @@ def unused_server_hint() -> str:
         socket.create_connection((address.hostname, address.port or 443), timeout=1).close()
     except (OSError, ValueError, LookupError, TypeError, yaml.YAMLError):
         return ""
-    init = shlex.join([program("wingbeat"), "init"])
+    init = command("wingbeat", "init")
     return f"No configuration was found, so the tasks run in this process. To use the local server, run: {init}"
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
+from ..advice import adapted
 from ..printing import style
 from ..terminal_text import safe
 from ..words import plural, span_words
 from .responses import Data, Ending, FailedTask
-from .source import RunSource, with_server
+from .source import RunSource
 from .tree import words_for
 
 MAX_VALUE = 2000
@@ -38,7 +39,7 @@ def _failure(run: RunSource, title: str, failure: FailedTask) -> Iterator[str]:
     attempts = f", after {failure['attempts']} attempts" if failure["attempts"] > 1 else ""
     yield style(title, bold=True) + safe(f" {failure['task']} ({run.name}/{failure['action']}){attempts}")
     yield from data_lines("Inputs", failure["inputs"])
-    yield failure["traceback"] if is_in_code(failure) else with_server(failure["traceback"], run.flyte_command)
+    yield adapted(failure["traceback"], run.selection)
 
 
 def is_in_code(failure: FailedTask) -> bool:

@@ -12,11 +12,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Protocol
 
+from ..advice import adapted
 from ..terminal_text import safe
 from .output import LogReader
 from .plain import PlainView
 from .responses import Output
-from .source import NotFound, RequestError, RunSource, Unreachable, with_server
+from .source import NotFound, RequestError, RunSource, Unreachable
 from .tree import ROOT, WAITING, Calls, Line, Node, Tree
 
 PAGE = 2000
@@ -89,10 +90,10 @@ class Follower:
         """One round. Raises RequestError if the run has been deleted, or the server keeps refusing."""
         progress = self.get("progress", cursor=self._cursor, limit=PAGE, wait=round(self._wait, 2))
         self._cursor, self._more = progress["cursor"], progress["more"]
-        flyte = self._run.flyte_command
+        selection = self._run.selection
         for action in progress["actions"]:
-            action["note"] = with_server(action["note"], flyte)
-            action["warnings"] = [(at, with_server(text, flyte)) for at, text in action["warnings"]]
+            action["note"] = adapted(action["note"], selection)
+            action["warnings"] = [(at, adapted(text, selection)) for at, text in action["warnings"]]
         changed = self.tree.update(progress["actions"])
         for node in changed if self._with_logs else ():
             self._track(node)
@@ -151,7 +152,7 @@ class Follower:
     def _new_warnings(self, node: Node) -> Iterator[Line]:
         warnings = list(node.action["warnings"])
         if node.action["phase"] == "paused":
-            answer = self._run.flyte("signal", "condition", self._run.name, node.id)
+            answer = self._run.selection.command("flyte", "signal", "condition", self._run.name, node.id)
             warnings.append((node.action["created"], f"waiting for a signal; answer with: {answer}"))
         for at, text in warnings:
             if (node.id, at, text) not in self._warned and text not in self.known_warnings:
@@ -188,7 +189,11 @@ class Follower:
             del self._ending[log], self._readers[log]
         node.unfinished_line = reader.unfinished
         label = safe(node.label)
-        lines += [Line(at, label, text, "status" if system else "output") for at, text, system in found]
+        for at, text, system in found:
+            if system:
+                lines.append(Line(at, label, adapted(text, self._run.selection), "status"))
+            else:
+                lines.append(Line(at, label, text, "output"))
         return output["more"]
 
     def _explain(self) -> list[Node]:
@@ -198,6 +203,7 @@ class Follower:
             with contextlib.suppress(RequestError):
                 response = self._run.get("why", action=node.id)
                 why = "" if response["ended"] else _OWN_CHILDREN.sub("", response["why"])
+                why = adapted(why, self._run.selection)
                 if why != node.why and node.action["phase"] != "paused":
                     node.why = why
                     changed.append(node)

@@ -134,9 +134,8 @@ def _cache_lines(run: RunSource, action: str, advice: str) -> list[str]:
     lines = [f"Cache miss: {miss['reason']}"] if miss.get("reason") else []
     lines += [f"Warning: {_names([hit])} {hit['reason']}" for hit in hits[:SHOWN]]
     if stale.get("comparing"):
-        lines.append(
-            f"Cache hits came from other code, which is still being compared. Check with: wingbeat why {run.name}"
-        )
+        why = run.selection.command("wingbeat", "why", run.name)
+        lines.append(f"Cache hits came from other code, which is still being compared. Check with: {why}")
     return [*lines, advice or stale["advice"]] if hits else lines
 
 

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 from typing import Any, Protocol
 
-_SUGGESTED_FLYTE = re.compile(
-    r"(?:(?<=: )|(?<=then ))flyte(?= (?:abort|create|delete|deploy|get|rerun|run|serve|signal|update) )"
-)
+from ..commands import Selection
 
 
 class RequestError(Exception):
@@ -60,15 +57,6 @@ class RunSource(Protocol):
     def missing(self) -> Exception:
         """The reason for a response of 404."""
 
-    def flyte(self, *words: str) -> str:
-        """A `flyte` command for the run's server and project."""
-
     @property
-    def flyte_command(self) -> str:
-        """The program, with the options that select the run's server."""
-
-
-def with_server(message: str, flyte_command: str) -> str:
-    """Makes the `flyte` commands that a message of the server suggests work here, where `flyte` may have no
-    configuration. The server cannot know that, so it writes them without options, after a colon or "then"."""
-    return _SUGGESTED_FLYTE.sub(lambda _: flyte_command, message)
+    def selection(self) -> Selection:
+        """For commands about the run's server, project and domain."""

@@ -18,6 +18,7 @@ from wingbeat.auth.rules import RPC_RULES
 from wingbeat.auth.throttle import Throttled
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.execution.credentials import CALLER_PREFIX, PREFIX
+from wingbeat.sdk import advice
 from wingbeat.server.access.connection import Client, current_client, read_client
 from wingbeat.server.console.site import Problem, error_page
 from wingbeat.server.web.application import Dispatch
@@ -77,7 +78,7 @@ class Guard:
             if (principal := await authenticator(credentials)) is not None:
                 return principal
         problem = "the credential is not valid" if credentials.bearer else "this server requires authentication"
-        raise Unauthenticated(f"{problem}; an admin creates a client configuration with: wingbeat users add NAME")
+        raise Unauthenticated(f"{problem}; {advice.ASK_FOR_USER()}")
 
     async def admit(self, scope: Scope, receive: Receive, send: Send, dispatch: Dispatch) -> None:
         client = read_client(scope, behind_proxy=self._behind_proxy, proxy_hops=self._proxy_hops)

@@ -16,6 +16,7 @@ from wingbeat.auth.keys import TOKEN_SECONDS, KeyLogin
 from wingbeat.auth.throttle import Throttled
 from wingbeat.auth.users import KEY_PREFIX
 from wingbeat.database import DatabaseUnavailable
+from wingbeat.sdk import advice
 from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import NEEDS_TLS
 from wingbeat.server.web.asgi import Scope
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 TOKEN_PATH, DEVICE_PATH = "/oauth2/token", "/oauth2/device"
 CLI_REDIRECT = "http://localhost:53593/callback"
-_KEYS_ONLY = "this server accepts keys only; an admin creates a client configuration with: wingbeat users add NAME"
+_KEYS_ONLY = f"this server accepts keys only; {advice.ASK_FOR_USER()}"
 
 
 class AuthMetadataApi(AuthMetadataService):  # type: ignore[misc]

@@ -7,6 +7,7 @@ import os
 import shutil
 from pathlib import Path
 
+from wingbeat.sdk import advice
 from wingbeat.server.config.quantities import format_size
 
 NAME = "reserve"
@@ -63,7 +64,7 @@ def shared_disk_problem(folder: Path) -> str:
         left = f"{format_size(free)} free"
     else:
         return ""
-    return f"the file system of slurm_folder has {left}; see `wingbeat usage`, and free space with `wingbeat prune`"
+    return f"the file system of slurm_folder has {left}; `wingbeat usage` shows what takes the room; {advice.PRUNE()}"
 
 
 def disk_problem(folder: Path) -> str:
@@ -73,5 +74,5 @@ def disk_problem(folder: Path) -> str:
         return ""
     return (
         f"the disk of the data folder is {'full' if disk.free < 4 * ROOM else 'nearly full'} "
-        f"({format_size(disk.free)} free); see `wingbeat usage`, and free space with `wingbeat prune`"
+        f"({format_size(disk.free)} free); `wingbeat usage` shows what takes the room; {advice.PRUNE()}"
     )

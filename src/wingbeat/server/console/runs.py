@@ -138,7 +138,7 @@ async def run_page(pages: Pages, request: Request) -> Response:
         return pages.console(request)
     reason = f"Project {project}, domain {domain} has no run of this name; it may have been deleted. See "
     link = tag("a", "the list of runs", href=project_path(domain, project, "runs"))
-    raise Problem(404, f"Run {run} not found", join(reason, link, ", or ", tag("code", "flyte get run"), "."))
+    raise Problem(404, f"Run {run} not found", join(reason, link, "."))
 
 
 async def redirect_to_action(pages: Pages, request: Request) -> Response:

@@ -12,6 +12,7 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorInfo, Reason
 from wingbeat.resources.event_data import ReplayDifference, Retry, SystemFailure
 from wingbeat.scheduling.pauses import Pause
+from wingbeat.sdk.commands import command_line
 from wingbeat.server.console.jobs import Job
 from wingbeat.server.console.words import (
     cache_words,
@@ -186,7 +187,7 @@ def _at_child_limit(action: History, counts: Mapping[ActionPhase, int]) -> str:
         return ""
     return (
         f"the SDK keeps at most {plural(limit, 'child', 'children')} of a task unfinished, so any further calls wait "
-        f"in the task. To raise that limit: flyte run --env {CHILD_LIMIT_VARIABLE}={5 * limit} ..."
+        f"in the task. To raise that limit, start the run with --env {CHILD_LIMIT_VARIABLE}={5 * limit}"
     )
 
 
@@ -254,18 +255,20 @@ def _children(
 def _next(action: History, children: Sequence[ActionRecord]) -> str:
     id, phase = action.record.id, action.record.phase
     if phase is ActionPhase.PAUSED:
-        return f"flyte signal condition {id.run} {id.action}"
+        return command_line("flyte", "signal", "condition", id.run, id.action)
     if action.holds.pauses:
         return action.holds.pauses[0].resume_command
     urgent = next((child for phases in URGENCY for child in children if child.phase in phases), None)
     if phase is not ActionPhase.SUCCEEDED and urgent is not None:
-        return f"wingbeat why {id.run}/{urgent.id.action}"
+        return command_line("wingbeat", "why", f"{id.run}/{urgent.id.action}")
     phases = {phase, *(step.phase for attempt in action.attempts for step in attempt.transitions)}
     if ActionPhase.RUNNING in phases or any(attempt.logs_available for attempt in action.attempts):
-        return f"flyte get logs {id.run} {id.action}"
+        return command_line("flyte", "get", "logs", id.run, id.action)
     if phase in _SUCCEEDED:
-        return f"flyte get io {id.run} {id.action}"
-    return f"flyte get action {id.run} {id.action}" if phase.terminal else "wingbeat status"
+        return command_line("flyte", "get", "io", id.run, id.action)
+    if phase.terminal:
+        return command_line("flyte", "get", "action", id.run, id.action)
+    return command_line("wingbeat", "status")
 
 
 forward_attributes(__name__)

@@ -25,7 +25,6 @@ import errno
 import fcntl
 import os
 import secrets
-import shlex
 import socket
 import tempfile
 from collections.abc import Iterator
@@ -35,8 +34,8 @@ from typing import Any
 import msgspec
 import yaml  # type: ignore[import-untyped]
 
+from wingbeat.sdk.commands import command, in_folder
 from wingbeat.server.local.example import HELLO
-from wingbeat.server.local.programs import program
 
 RESTORED_RECIPES = "restored-recipes"
 """Where a restore leaves the image recipes of a Slurm server, until that starts."""
@@ -282,7 +281,7 @@ class DataFolder:
         """`flyte --config` of it works as it stands. Mode 0600."""
         content = client_settings(endpoint, org=org, project=project, domain=domain)
         content["admin"] = admin or content["admin"]
-        head = "# Written by `wingbeat up` each time it starts. Use: flyte --config <this file> ...\n"
+        head = "# Written by `wingbeat up` each time it starts. Pass it to `flyte` with --config.\n"
         self._write("flyte.yaml", head + yaml.safe_dump(content))
 
     def write_example(self) -> None:
@@ -295,9 +294,8 @@ class DataFolder:
     @property
     def first_command(self) -> str:
         """What runs it, from any folder: the SDK wants to be called in the folder of the code, or above it."""
-        folder = shlex.quote(str(self.example.parent))
-        wingbeat = shlex.quote(program("wingbeat"))
-        return f"cd {folder} && {wingbeat} run --data-dir .. {self.example.name} main --n 3"
+        run = command("wingbeat", "run", "--data-dir", "..", self.example.name, "main", "--n", "3")
+        return in_folder(self.example.parent, run)
 
     def _read(self, name: str) -> str:
         try:

@@ -48,7 +48,7 @@ def check_slurm(settings: Settings, timeout: float) -> Iterator[Result]:
             try:
                 report = asyncio.run(run_probe(site, request, demand, timeout))
             except TimeoutError as error:
-                yield Result(check, "WARN", str(error), "wait longer: wingbeat doctor --timeout 3600")
+                yield Result(check, "WARN", str(error), "to wait longer, add --timeout 3600")
             except (SlurmError, OSError) as error:
                 yield Result(check, "FAIL", str(error), "see docs/slurm/troubleshooting.md")
             else:

@@ -172,8 +172,8 @@ class Ownership:
                     self._warn(
                         state,
                         f"{place.description} was at {old}. Runs, cached outputs and deployments from that time name "
-                        "the old path, and cannot be used here. Move it back, and use wingbeat backup and wingbeat "
-                        "restore to move a server",
+                        "the old path, and cannot be used here. Move it back, and move a server only with `wingbeat "
+                        "backup` and `wingbeat restore`",
                     )
                 return granted
         raise StorageUnavailable(f"the owner record of {place.description} keeps changing; start only one server")

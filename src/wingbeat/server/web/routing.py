@@ -204,7 +204,7 @@ async def _read_upload(request: Request, receive: Receive, limit: int) -> bytes:
     if not length.isdigit():
         raise BadRequest("an upload needs a Content-Length header")
     if int(length) > limit:
-        raise TooLarge(f"the file is larger than {limit >> 20} MiB; pass it with `flyte run` instead")
+        raise TooLarge(f"the file is larger than {limit >> 20} MiB; pass it with `wingbeat run` instead")
     body, _ = await buffered(receive, limit + 1)
     if len(body) != int(length):
         raise BadRequest("the upload was interrupted; send it again")

@@ -150,11 +150,7 @@ def _hop() -> Json:
     again = {"headers_to_add": [{"header": {"key": AGAIN_HEADER, "value": AGAIN}}], "status_code": 503}
     nobody_asked = {
         "filter": status_is(502),
-        "body": {
-            "inline_string": (
-                "This app is scaled to zero, and the server that would start it is not running: wingbeat up\n"
-            )
-        },
+        "body": {"inline_string": ("This app is scaled to zero, and the server that would start it is not running.\n")},
     }
     refused = {"filter": status_is(REFUSED)}
     # The replica has gone while the request was on its way.

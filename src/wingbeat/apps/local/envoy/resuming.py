@@ -23,7 +23,7 @@ CARRIED = {KEY_HEADER: "x-wingbeat-resume-key", CALLER_HEADER: "x-wingbeat-resum
 RESUME_HEADERS = [PROTOCOL_HEADER, CLIENT_HEADER, PEER_HEADER, *CARRIED.values()]
 UNAVAILABLE_STATUS = 424
 """Reaches the client as 503. Envoy would take that status itself for a failed lookup."""
-NO_SERVER = "No app is running at this address, and the server that would start one is not running: wingbeat up\n"
+NO_SERVER = "No app is running at this address, and the server that would start one is not running.\n"
 
 _AUTHZ = "envoy.filters.http.ext_authz"
 _CLIENT = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"

@@ -62,7 +62,7 @@ ALERTS = (
         # increase() would not see the ticks of an outage, which a new replica counts before its first scrape.
         'wingbeat_trigger_ticks_total{%s,outcome=~"missed|failed"} > 0 unless '
         "wingbeat_trigger_ticks_total == last_over_time(wingbeat_trigger_ticks_total[5m] offset 30m)",
-        "A trigger did not start its run; see wingbeat triggers.",
+        "A trigger did not start its run; `wingbeat triggers` shows why.",
     ),
 )
 

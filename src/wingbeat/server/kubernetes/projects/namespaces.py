@@ -16,6 +16,7 @@ from wingbeat.database import Database, DatabaseUnavailable
 from wingbeat.kubernetes import ApiError, Client, Gone, Resource, Unreachable
 from wingbeat.plugins.pod import PodSettings
 from wingbeat.plugins.pod.owner import NAMESPACES
+from wingbeat.sdk.commands import command_line
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.kubernetes.chart.common import LABEL_SERVER, TASKS
 from wingbeat.server.kubernetes.chart.rbac import RBAC, TEMPLATE_KINDS
@@ -138,9 +139,10 @@ class ProjectNamespaces:
                 self._applied.add(project)
         except ApiError as error:
             self._applied.discard(project)
-            by_hand = (
-                f"wingbeat projects manifests {project} --namespace {self.server} --values FILE | kubectl apply -f -"
+            manifests = command_line(
+                "wingbeat", "projects", "manifests", project, "--namespace", self.server, "--values", "FILE"
             )
+            by_hand = f"{manifests} | kubectl apply -f -"
             advice = "checks the chart's `projects` value" if managed else f"sets it up with: {by_hand}"
             return f"namespace {name} of project {project} is not set up ({error}); an administrator {advice}"
         return ""
