@@ -119,7 +119,10 @@ function Step({ data: { node } }: NodeProps<FlowNode<{ node: Node }>>) {
         onClick={open}
       >
         <StateIcon state={node.phase} />
-        <b className="truncate">{visible(node.name)}</b>
+        <b className="truncate">
+          {visible(node.name)}
+          {node.suffix}
+        </b>
         <span className="dim truncate">
           {label && `${label}, `}
           {remark(node) || <Elapsed start={node.start} end={node.action?.end} />}

@@ -68,8 +68,9 @@ export const TimelineRow = memo(function TimelineRow(props: Props) {
           )}
         </span>
         <StateIcon state={node.phase} />
-        <span className="truncate" title={node.name}>
-          {visible(node.name)}
+        <span className="name" title={node.name + (node.suffix ?? "")}>
+          <span className="truncate">{visible(node.name)}</span>
+          {node.suffix}
         </span>{" "}
         <span className="truncate dim" title={notes.join(", ") || note}>
           <span className="truncate">{note}</span>
