@@ -4,9 +4,10 @@ import { useRef, useState } from "react";
 import { queryString } from "../api/http";
 import { pageFact } from "../api/session";
 import { pagePath, useNamed } from "../lib/location";
+import { CodeBlock } from "../ui/layout";
 import { NewTabLink } from "../ui/links";
 import { Notice } from "../ui/states";
-import { blockedOrigin, isAllowed } from "./reportHosts";
+import { allowingOptions, blockedOrigin, isAllowed } from "./reportHosts";
 
 const MAX_ORIGINS = 10;
 const names = (origins: string[]) => origins.map((origin) => origin.replace("https://", "")).join(", ");
@@ -41,12 +42,7 @@ export function Report({ action, attempt, version }: { action: string; attempt: 
             </Group>
           </Notice>
         )}
-        {forbidden.length > 0 && (
-          <Notice state="waiting">
-            Content from {names(forbidden)} was blocked, so this report may be incomplete. Embed it in the report, or
-            ask an admin to add the host to the server's report_hosts setting. Only HTTPS is allowed.
-          </Notice>
-        )}
+        {forbidden.length > 0 && <Blocked origins={forbidden} hosts={hosts} />}
         <Group justify="end">
           <NewTabLink href={url()}>Open in a new tab</NewTabLink>
         </Group>
@@ -61,5 +57,26 @@ export function Report({ action, attempt, version }: { action: string; attempt: 
         referrerPolicy="no-referrer"
       />
     </>
+  );
+}
+
+/** `hosts` are those that the server allows now. */
+function Blocked({ origins, hosts }: { origins: string[]; hosts: string[] }) {
+  const options = allowingOptions(origins, hosts);
+  const restart = pageFact("restart_command");
+  const remedy = restart
+    ? "If you trust the host, you can instead restart the server. Add any other options that you started it with:"
+    : "If you trust the host, an admin can instead restart the server with these options:";
+  return (
+    <Notice state="waiting">
+      <Stack gap="xs">
+        <div>
+          Content from {names(origins)} was blocked, so this report may be incomplete. Embed it in the report.{" "}
+          {origins.some((origin) => !origin.startsWith("https://")) && "Only HTTPS can be allowed. "}
+          {options && remedy}
+        </div>
+        {options && <CodeBlock text={`${restart} ${options}`.trim()} />}
+      </Stack>
+    </Notice>
   );
 }

@@ -13,3 +13,14 @@ export const isAllowed = (origin: string, hosts: string[]) =>
   hosts
     .map((host) => host.toLowerCase().replace(/:443$/, ""))
     .some((host) => (host.startsWith("*.") ? origin.endsWith(host.slice(1)) : origin === `https://${host}`));
+
+const ALLOWABLE = /^https:\/\/([a-z0-9][-a-z0-9]*(?:\.[-a-z0-9]+)*(?::\d{1,5})?)$/;
+
+/** The server's options for allowing `origins` as well as the present `hosts`. Empty if none can be allowed. */
+export function allowingOptions(origins: string[], hosts: string[]): string {
+  const added = origins.flatMap((origin) => ALLOWABLE.exec(origin)?.[1] ?? []);
+  if (!added.length) return "";
+  return [...hosts.filter(Boolean), ...added]
+    .map((host) => `--report-hosts ${host.startsWith("*") ? `'${host}'` : host}`)
+    .join(" ");
+}

@@ -20,6 +20,8 @@ export function useMayAdminister(): (project: string) => boolean {
   return (project) => [roles[project], roles["*"]].includes("admin");
 }
 
-export function pageFact(name: "style_nonce" | "first_command" | "data_folder" | "report_hosts"): string {
+type Fact = "style_nonce" | "first_command" | "restart_command" | "data_folder" | "report_hosts";
+
+export function pageFact(name: Fact): string {
   return document.querySelector<HTMLMetaElement>(`meta[name=${name}]`)?.content ?? "";
 }

@@ -46,10 +46,16 @@ class Pages:
     streams: int = 0
     """The number of open event streams."""
     report_hosts: tuple[str, ...] = ()
+    restart_command: str = ""
+    """Only of a local server without authentication. The console appends options to it."""
 
     def console(self, request: Request) -> Response:
-        hosts = " ".join(self.report_hosts)
-        return console_page(data_folder=self.data_folder, first_command=self.first_command, report_hosts=hosts)
+        return console_page(
+            data_folder=self.data_folder,
+            first_command=self.first_command,
+            report_hosts=" ".join(self.report_hosts),
+            restart_command=self.restart_command,
+        )
 
     def scope(self, request: Request) -> tuple[str, str, str]:
         return self.org, request.params["project"], request.params["domain"]
