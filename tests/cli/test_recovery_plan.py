@@ -123,6 +123,8 @@ def test_an_added_package_affects_only_the_tasks_that_mention_it(project, run, b
     assert (done["outputs"], done["recovery"]["differences"]) == ({"o0": "1 True dotenv"}, []), done["text"]
     assert names(done["plan"]["reusable"]) == names(done["recovery"]["reused"]) == ["load"], done["text"]
     assert "only adds python-dotenv" in done["plan"]["notes"][0]
+    whole_log = project.shell(done["text"].partition("about packages. See all with: ")[2].splitlines()[0]).out
+    assert "+ python-dotenv==" in whole_log and "+ python-dotenv==" not in done["text"]
     for source in (
         version("tabulate==0.8.10", "python-dotenv"),
         version("tabulate==0.9.0", "python-dotenv", more='.with_env_vars({"MODE": "fast"})'),

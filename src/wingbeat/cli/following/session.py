@@ -20,8 +20,10 @@ from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Run
 from wingbeat.cli.following.history import remember
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.following.build_log import ShortBuildView
 from wingbeat.sdk.following.follower import Follower, View, make_view
 from wingbeat.sdk.following.reuse import Plan, reuse_lines
+from wingbeat.sdk.words import plural
 from wingbeat.text import safe
 
 if TYPE_CHECKING:
@@ -68,8 +70,8 @@ class Session:
             if run := self._followed:
                 note = " Your task was not started." if self._is_build else ""
                 echo(f"\nDetached. {self._title} {run.name} goes on.{note}", err=True)
-                echo(f"Follow it:  {run.connection.wingbeat('watch', run.name)}", err=True)
-                echo(f"Abort it:   {run.connection.flyte('abort', 'run', run.name)}", err=True)
+                echo(f"Follow it:  {run.selection.command('wingbeat', 'watch', run.name)}", err=True)
+                echo(f"Abort it:   {run.selection.command('flyte', 'abort', 'run', run.name)}", err=True)
             sys.exit(128 + self._signal)
 
     def _terminated(self, number: int, frame: object) -> None:
@@ -89,7 +91,8 @@ class Session:
         `plan` has just been printed."""
         with self._one_view:
             self._followed, self._is_build, self._view = run, is_build, (view := make_view())
-            follower = Follower(run, view)
+            short = ShortBuildView(view)
+            follower = Follower(run, short if is_build else view)
             follower.known_warnings = plan["warnings"] if plan else ()
             try:
                 self._on_follow(run, follower)
@@ -101,6 +104,9 @@ class Session:
                     threading.Thread(target=lambda: view.say(safe(f"Debugger: {link()}")), daemon=True).start()
                 while not follower.finished:
                     follower.step()
+                if short.omitted:
+                    watch = run.selection.command("wingbeat", "watch", run.name)
+                    view.say(safe(f"Left out {plural(short.omitted, 'line')} about packages. See all with: {watch}"))
                 outcome: Outcome = follower.get("outcome")
             finally:
                 view.close()
