@@ -86,6 +86,8 @@ FROM_REAL_MESSAGES = {
     "wingbeat up --port _",
     "wingbeat up --detach --data-dir _",
     "wingbeat run --data-dir .. _ main --n 3",
+    # test_report_hosts.py takes this from the console's page.
+    "wingbeat stop --keep-tasks --data-dir _",
 }
 PARSED_ONLY = {
     # They start or stop a server in another way than those above.

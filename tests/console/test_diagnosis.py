@@ -13,10 +13,11 @@ pytestmark = [pytest.mark.browser, pytest.mark.slow]
 
 def test_a_fan_out_is_labelled_and_searched_by_the_inputs_that_differ(page):
     page.goto(f"{LAB}/runs/sweep-deep")
-    expect(row(page, "city=Lima").locator(".label")).to_have_text("load city=Lima")
-    expect(row(page, "model.depth=")).to_have_count(6)
+    expect(row(page, "city=Lima").locator(".label")).to_have_text("load#2 city=Lima")
+    calls = [f"fit#{number} model.depth={depth}" for number, depth in enumerate((3, 13, 30, 31, 42, 0), 1)]
+    expect(row(page, "model.depth=").locator(".label")).to_have_text(calls)
     page.get_by_label("Find actions").fill("depth=3")
-    expect(row(page, "model.depth=").locator(".label")).to_have_text(["fit model.depth=3"])
+    expect(row(page, "model.depth=").locator(".label")).to_have_text(["fit#1 model.depth=3"])
     page.reload()  # The only row that is shown still has its label.
     expect(row(page, "model.depth=")).to_have_count(1)
     page.get_by_label("Find actions").fill("osl")
@@ -131,6 +132,9 @@ def test_a_report_names_blocked_hosts_and_loads_the_allowed_one_in_its_sandbox(c
         page.goto(f"{LAB}/runs/chart?tab=report")
         notices = page.locator(".notice")
         expect(notices).to_contain_text(["needs content from cdn.example.", "from other.example was blocked"])
+        expect(notices.locator("pre")).to_have_text(
+            re.compile(r"wingbeat stop .* && .* up .* --report-hosts cdn.example --report-hosts other.example$")
+        )
         with page.expect_response(re.compile("external=1")) as unasked:
             page.frame_locator("iframe").locator("body").evaluate("() => { location.search += '&external=1' }")
         assert "cdn.example" not in unasked.value.headers["content-security-policy"]
@@ -158,3 +162,13 @@ def test_a_truncated_label_leaves_room_for_the_cached_mark(page, shop):
     note.scroll_into_view_if_needed()
     assert note.get_by_text("city=Lima").evaluate("label => label.scrollWidth > label.clientWidth")
     expect(note.get_by_text("cached")).to_be_in_viewport(ratio=0.99)
+
+
+def test_the_inputs_are_cut_before_the_name_of_their_task(page):
+    page.set_viewport_size({"width": 360, "height": 900})
+    page.goto(f"{LAB}/runs/sweep-deep")
+    call = row(page, "model.depth=42")
+    call.scroll_into_view_if_needed()
+    is_cut = "text => text.scrollWidth > text.clientWidth"
+    assert call.get_by_text("model.depth=42").evaluate(is_cut)
+    assert not call.get_by_text("fit", exact=True).evaluate(is_cut)

@@ -105,6 +105,7 @@ class ControlOptions(TypedDict, total=False):
 class PageOptions(TypedDict, total=False):
     data_folder: str
     first_command: str
+    restart_command: str
 
 
 class Assembly(ABC):

@@ -97,6 +97,8 @@ class Server(Assembly):
             "url": settings.data_endpoint,
         }
         self.page_options = {"data_folder": str(settings.data_dir), "first_command": self.folder.first_command}
+        if not settings.auth:
+            self.page_options["restart_command"] = self.folder.restart_command
 
     async def open_backend(self) -> None:
         settings, data = self.settings, self.settings.data_dir

@@ -297,6 +297,13 @@ class DataFolder:
         run = command("wingbeat", "run", "--data-dir", "..", self.example.name, "main", "--n", "3")
         return in_folder(self.example.parent, run)
 
+    @property
+    def restart_command(self) -> str:
+        """Running tasks go on, and options of `wingbeat up` can be appended."""
+        stop = command("wingbeat", "stop", "--keep-tasks", "--data-dir", self.path)
+        up = command("wingbeat", "up", "--detach", "--data-dir", self.path)
+        return f"{stop} && {up}"
+
     def _read(self, name: str) -> str:
         try:
             return (self.path / name).read_text().strip()
