@@ -149,6 +149,9 @@ async def test_a_page_keeps_its_draining_replica_through_a_restart_of_the_server
         async with house.open() as backend:
             await backend.apply(sticky(2))
             await house.ready(2)
+            while not house.plane._without_streams:  # until this server has taken over the sessions
+                assert await page.get() == old
+            assert [list(revisions) for revisions in house.plane._draining.values()] == [[1]]
             assert await page.get() == old
             await socket.aclose()
             assert (await page.polls_until_it_leaves(old)).startswith("r2")

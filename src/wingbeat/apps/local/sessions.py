@@ -78,7 +78,8 @@ class DrainingSessions:
         if (kept, without_streams) != (self._kept, self._without_streams) or self._in_doubt:
             endpoints: dict[int, list[Endpoint]] = {}
             for replica in kept:
-                endpoints.setdefault(replica.revision.number, []).append(replica.endpoint)
+                # After a restart of the server, the wanted revision stands in for one that is no longer stored.
+                endpoints.setdefault(replica.instance.revision, []).append(replica.endpoint)
             self._in_doubt = True
             await self._data_plane.set_draining(self._app, endpoints, without_streams)
             self._in_doubt = False
