@@ -237,7 +237,12 @@ class World:
         async def check() -> bool:
             return reason in (await self.records.get(RUN.action(name))).wait_reason
 
-        await self.until(check, f"{name} waits with {reason!r}")
+        try:
+            await self.until(check, f"{name} waits with {reason!r}")
+        except AssertionError as error:
+            record = await self.records.get(RUN.action(name))
+            error.add_note(f"it is {record.phase.name}, with the reason {record.wait_reason!r}")
+            raise
 
     # -- what scheduler and kubelet do -------------------------------------------------------------------------------
 
