@@ -20,7 +20,7 @@ export function useMayAdminister(): (project: string) => boolean {
   return (project) => [roles[project], roles["*"]].includes("admin");
 }
 
-type Fact = "style_nonce" | "first_command" | "restart_command" | "data_folder" | "report_hosts";
+type Fact = "style_nonce" | "first_command" | "flyte_program" | "restart_command" | "data_folder" | "report_hosts";
 
 export function pageFact(name: Fact): string {
   return document.querySelector<HTMLMetaElement>(`meta[name=${name}]`)?.content ?? "";

@@ -1,6 +1,7 @@
 import { useQuery } from "@tanstack/react-query";
 import { post } from "../api/http";
 import type { AppView } from "../api/types";
+import { flyteCommand } from "../lib/commands";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Page } from "../ui/layout";
@@ -18,7 +19,12 @@ export default function AppsPage() {
         {(apps) => (
           <DataTable
             rows={apps.filter(({ app }) => app.project === project && app.domain === domain)}
-            empty={<Empty title="No apps yet. Serve one:" command="flyte serve FILE.py ENV" />}
+            empty={
+              <Empty
+                title="No apps yet. Serve one:"
+                command={flyteCommand({ project, domain }, "serve", "FILE.py ENV")}
+              />
+            }
             columns={[
               ["Status", (app) => <Status state={appState(app)} />, 120],
               ["App", ({ app }) => <Link href={pagePath(app, "apps", app.name)}>{app.name}</Link>],

@@ -1,5 +1,6 @@
 import { useQuery } from "@tanstack/react-query";
 import { flyte, projectId } from "../api/flyte";
+import { flyteCommand } from "../lib/commands";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Page } from "../ui/layout";
@@ -23,7 +24,10 @@ export default function ArtifactsPage() {
           <DataTable
             rows={groups}
             empty={
-              <Empty title="No artifacts yet. Publish one:" command="flyte create artifact NAME --from-file FILE" />
+              <Empty
+                title="No artifacts yet. Publish one:"
+                command={flyteCommand(scope, "create artifact", "NAME --from-file FILE")}
+              />
             }
             columns={[
               ["Artifact", ({ latest }) => link(latest?.artifactId?.name?.name)],

@@ -1,16 +1,9 @@
 import { pageFact } from "../api/session";
-import type { Scope } from "../api/types";
+import { firstCommand } from "../lib/commands";
 import { useScope } from "../lib/location";
 import { Facts, Page } from "../ui/layout";
 import { Empty } from "../ui/states";
 import { RunList } from "./RunList";
-
-/** The names come from the URL, so only plain ones go into a command that is pasted into a shell. */
-function firstCommand({ project, domain }: Scope) {
-  const plain = [project, domain].every((name) => /^\w[\w-]*$/.test(name));
-  const command = pageFact("first_command");
-  return plain ? command.replace(/ run (?!.* run )/, ` run -p ${project} -d ${domain} `) : command;
-}
 
 export function RunsPage() {
   const scope = useScope();

@@ -2,6 +2,7 @@ import { Text } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import { flyte } from "../api/flyte";
 import { useMayAdminister } from "../api/session";
+import { flyteCommand } from "../lib/commands";
 import { dateTime } from "../lib/format";
 import { useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
@@ -25,7 +26,12 @@ export default function SecretsPage() {
           <DataTable
             rows={secrets.filter(({ id }) => (id?.project ?? project) === project && (id?.domain ?? domain) === domain)}
             rowKey={({ id }) => JSON.stringify(id)}
-            empty={<Empty title="No secrets yet. Create one:" command="flyte create secret NAME" />}
+            empty={
+              <Empty
+                title="No secrets yet. Create one:"
+                command={flyteCommand({ project, domain }, "create secret", "NAME")}
+              />
+            }
             columns={[
               ["Name", ({ id }) => id?.name],
               ["Project", ({ id }) => id?.project ?? "All"],

@@ -2,6 +2,7 @@ import { Group } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import { allPages, flyte, projectId, taskGroups } from "../api/flyte";
 import type { Scope } from "../api/types";
+import { flyteCommand } from "../lib/commands";
 import { contains, duration } from "../lib/format";
 import { pagePath, useScope, useUrlState } from "../lib/location";
 import { phaseOf } from "../lib/phases";
@@ -44,7 +45,10 @@ export default function TasksPage() {
               q ? (
                 <Empty title="No tasks match." />
               ) : (
-                <Empty title="No tasks yet. Deploy an environment:" command="flyte deploy hello.py env" />
+                <Empty
+                  title="No tasks yet. Deploy an environment:"
+                  command={flyteCommand(scope, "deploy", "FILE.py ENV")}
+                />
               )
             }
             columns={[

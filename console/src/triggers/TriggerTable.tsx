@@ -4,6 +4,7 @@ import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
 import type { Trigger } from "../api/types";
 import { useCreateRun } from "../launch/requests";
+import { flyteCommand } from "../lib/commands";
 import { scheduledTime } from "../lib/format";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
@@ -29,7 +30,7 @@ export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
         empty={
           <Empty
             title="No triggers found. Add triggers= to a task and deploy it:"
-            command="flyte deploy hello.py env"
+            command={flyteCommand(scope, "deploy", "FILE.py ENV")}
           />
         }
         columns={[

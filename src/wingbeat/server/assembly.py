@@ -105,6 +105,7 @@ class ControlOptions(TypedDict, total=False):
 class PageOptions(TypedDict, total=False):
     data_folder: str
     first_command: str
+    flyte_program: str
     restart_command: str
 
 

@@ -48,11 +48,14 @@ class Pages:
     report_hosts: tuple[str, ...] = ()
     restart_command: str = ""
     """Only of a local server without authentication. The console appends options to it."""
+    flyte_program: str = ""
+    """Of the same servers: the start of the `flyte` commands that the console suggests."""
 
     def console(self, request: Request) -> Response:
         return console_page(
             data_folder=self.data_folder,
             first_command=self.first_command,
+            flyte_program=self.flyte_program,
             report_hosts=" ".join(self.report_hosts),
             restart_command=self.restart_command,
         )

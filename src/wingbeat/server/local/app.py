@@ -98,6 +98,7 @@ class Server(Assembly):
         }
         self.page_options = {"data_folder": str(settings.data_dir), "first_command": self.folder.first_command}
         if not settings.auth:
+            self.page_options["flyte_program"] = self.folder.flyte_program
             self.page_options["restart_command"] = self.folder.restart_command
 
     async def open_backend(self) -> None:

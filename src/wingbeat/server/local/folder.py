@@ -298,6 +298,11 @@ class DataFolder:
         return in_folder(self.example.parent, run)
 
     @property
+    def flyte_program(self) -> str:
+        """The start of a `flyte` command that reaches this server from any folder."""
+        return command("flyte", "--config", self.client_config)
+
+    @property
     def restart_command(self) -> str:
         """Running tasks go on, and options of `wingbeat up` can be appended."""
         stop = command("wingbeat", "stop", "--keep-tasks", "--data-dir", self.path)
