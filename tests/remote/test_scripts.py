@@ -58,7 +58,7 @@ def test_runs_that_are_awaited_together_each_show_their_ending(script):
 
 
 def test_an_argument_that_the_task_lacks_is_named(script):
-    warnings = [line for line in script("arguments").err.splitlines() if "`bye` is ignored" in line]
+    warnings = [line for line in script("arguments").err.splitlines() if "no parameter `bye`" in line]
     assert all(line.endswith("did you mean `by`?") for line in warnings)
     assert [line.partition(" ")[0] for line in warnings if " | " not in line] == ["Warning:", "misspelt:", "Warning:"]
 

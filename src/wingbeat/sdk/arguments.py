@@ -1,4 +1,4 @@
-"""Names the arguments that the SDK drops without an error, because the task has no such parameter."""
+"""Names the arguments that a task lacks. The SDK drops them, or raises if there are too many arguments in all."""
 
 from __future__ import annotations
 
@@ -19,5 +19,5 @@ def ignored_arguments(task: Any, names: Iterable[str]) -> list[str]:
 
             similar = difflib.get_close_matches(name, parameters, n=1, cutoff=0.5)
             advice = f"did you mean `{similar[0]}`?" if similar else f"it has {', '.join(parameters) or 'none'}"
-            warnings.append(f"the argument `{name}` is ignored, because {task.name} has no such parameter; {advice}")
+            warnings.append(f"{task.name} has no parameter `{name}`, and does not get that argument; {advice}")
     return warnings
