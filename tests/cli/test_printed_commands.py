@@ -64,6 +64,7 @@ RUN = {
     "wingbeat apps logs _": ("birds/staging/web", ""),
     "wingbeat apps keys add NAME": ("all", ""),
     "wingbeat apps stop NAME": ("web", "stopped"),
+    "wingbeat apps start _": ("web", "web"),
     "wingbeat users add NAME": ("bob", "Issued"),
     "wingbeat users add-key NAME": ("cy", "Issued"),
     "wingbeat users add-key _ --folder FOLDER": ("bob second", "Issued"),
@@ -86,6 +87,10 @@ FROM_REAL_MESSAGES = {
     "wingbeat up --port _",
     "wingbeat up --detach --data-dir _",
     "wingbeat run --data-dir .. _ main --n 3",
+    "wingbeat _",
+    "flyte create project --id _ --name _",
+    # tests/console/test_commands.py takes this from the console's pages.
+    "flyte --config _",
     # test_report_hosts.py takes this from the console's page.
     "wingbeat stop --keep-tasks --data-dir _",
 }
@@ -391,6 +396,24 @@ def test_the_commands_around_a_start_keep_to_its_data_folder(tmp_path, starts_pr
         run = last_command(desk.paste(last_command(started, "wingbeat init")), "wingbeat run")
         assert "counted" in desk.paste(shlex.join(filled(run.split(), "advised.py main")))
         conflict = desk.wingbeat("init", "--project", "other", check=False).err
-        assert "project other" in desk.paste(last_command(conflict, "wingbeat init"))
+        forced = desk.paste(last_command(conflict, "wingbeat init"))
+        assert "project other" in forced
+        desk.paste(last_command(forced, "flyte"))
+        assert "counted" in desk.run("wingbeat", "run", "advised.py", "main").text
+        assert str(desk.data) in desk.run("wingbeat", "init", check=False).err
+        assert f"doctor --data-dir {shlex.quote(str(desk.data))}" in desk.run("wingbeat", "doctor", check=False).text
+        assert "Stopped" in desk.paste(last_command(desk.run("wingbeat", "stop", check=False).out, "wingbeat stop"))
+    finally:
+        desk.stop()
+
+
+def test_a_new_users_commands_work_beside_the_projects_own_configuration(tmp_path, starts_processes):
+    desk = Desk(tmp_path, "--auth")
+    try:
+        desk.up()
+        desk.wingbeat("init")
+        issued = desk.wingbeat("users", "add", "bob").out
+        activate, listing = (line.strip() for line in issued.splitlines()[-2:])
+        desk.run("bash", "-ec", f"{activate}; {listing}")
     finally:
         desk.stop()

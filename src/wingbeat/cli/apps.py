@@ -196,7 +196,10 @@ def wait(server: Server, app: str, timeout: str, as_json: bool) -> None:
     elif result["succeeded"]:
         echo(f"{name} is {result['state']} at revision {result['revision']}: {result['url']}")
     if not result["succeeded"]:
-        raise CliError(result["error"], server.command("wingbeat", "apps", "logs", name), EXIT_FAILED)
+        todo = server.command("wingbeat", "apps", "logs", name)
+        if result["state"] == "stopped":
+            todo = server.command("wingbeat", "apps", "start", name)
+        raise CliError(result["error"], todo, EXIT_FAILED)
 
 
 @apps.command()

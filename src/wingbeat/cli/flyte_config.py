@@ -123,13 +123,18 @@ def searched_files() -> list[Path]:
     return [*_candidates(), SHADOWING_CONFIG, PROJECT_CONFIG, Path(os.path.expanduser("~"), PROJECT_CONFIG)]  # noqa: PTH111
 
 
-def _candidates() -> Iterator[Path]:
-    """In the SDK's order. A file that a variable names counts even if it is missing."""
+def project_files() -> Iterator[Path]:
+    """The configurations of this folder and its repository. The SDK prefers them to one that a variable names."""
     yield from filter(os.path.exists, (SHADOWING_CONFIG, PROJECT_CONFIG))
     with contextlib.suppress(OSError):
         git = subprocess.run(["git", "rev-parse", "--show-toplevel"], capture_output=True, check=False)
         if git.returncode == 0:
             yield from filter(os.path.exists, [Path(os.fsdecode(git.stdout).strip(), PROJECT_CONFIG)])
+
+
+def _candidates() -> Iterator[Path]:
+    """In the SDK's order. A file that a variable names counts even if it is missing."""
+    yield from project_files()
     yield from (Path(named) for name in ("UCTL_CONFIG", "FLYTECTL_CONFIG") if (named := os.environ.get(name)))
     with contextlib.suppress(RuntimeError):
         yield from filter(os.path.exists, (Path.home() / name / "config.yaml" for name in (".union", ".flyte")))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from pathlib import Path
 from typing import Any
@@ -9,13 +10,16 @@ from typing import Any
 import click
 import yaml  # type: ignore[import-untyped]
 
+from wingbeat.cli import client
 from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, owner_login, read_config
 from wingbeat.cli.errors import CliError, command, existing, explained
+from wingbeat.cli.named_projects import lacks_project
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import data_dir_option, endpoint_url
 from wingbeat.cli.terminal import echo
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.sdk.client.server_hints import DATA_DIR_KEY
+from wingbeat.sdk.commands import Selection
 from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, client_settings, listen_near
@@ -28,7 +32,8 @@ def init(force: bool, **values: Any) -> None:
     """Write .flyte/config.yaml in the current folder, so that `flyte` and `wingbeat` find the server."""
     settings = settings_of(values)
     folder = DataFolder(settings.data_dir)
-    running = folder.server() is not None
+    info = folder.server()
+    running = info is not None
     with explained(folder.path):
         # A running server may have been started with flags that this command has not been given.
         wanted = (running and read_config(folder.client_config)) or _for_next_start(settings, folder)
@@ -42,6 +47,11 @@ def init(force: bool, **values: Any) -> None:
     own = {DATA_DIR_KEY: str(folder.path)} if data_dir_option(folder) else {}
     if existing_settings == wanted and not force and recorded in (None, own.get(DATA_DIR_KEY)):
         echo(f"{target} already points to {endpoint}.")
+    elif recorded and recorded != str(folder.path) and not force:
+        raise CliError(
+            f"{target} is for the data folder {recorded} and was not changed; --force points it to {folder.path}",
+            command("wingbeat", "init", "--force", *as_arguments(values)),
+        )
     elif os.path.lexists(target) and not force:
         raise CliError(
             f"{target} exists with different settings and was not changed; --force replaces it",
@@ -52,10 +62,21 @@ def init(force: bool, **values: Any) -> None:
         echo(f"Wrote {target} for {endpoint}, project {wanted['task']['project']}.")
     if not running:
         echo(f"\nStart the server:\n  {command('wingbeat', 'up', '--detach', *as_arguments(values))}")
+    elif info and values["project"]:
+        _mention_missing_project(settings, folder, info.endpoint)
     explicit = ("--config", PROJECT_CONFIG) if SHADOWING_CONFIG.exists() else ()
     if explicit:
         echo(f"\nWarning: flyte reads ./{SHADOWING_CONFIG} first. Rename that file, or pass --config.", err=True)
     echo(f"\nRun a task:\n  {command('wingbeat', 'run', *explicit, 'FILE.py', 'TASK')}")
+
+
+def _mention_missing_project(settings: Settings, folder: DataFolder, endpoint: str) -> None:
+    with contextlib.suppress(*client.FAILURES):
+        if lacks_project(settings, endpoint, name := settings.project):
+            create = Selection(flyte=("--config", folder.client_config)).command(
+                "flyte", "create", "project", "--id", name, "--name", name
+            )
+            echo(f"\nThe server has no project {name} yet. Create it:\n  {create}")
 
 
 def _for_next_start(settings: Settings, folder: DataFolder) -> dict[str, Any]:

@@ -24,11 +24,16 @@ def unknown_projects(settings: Settings, endpoint: str) -> list[str]:
         "share_port": {each.project for each in parse_ports(settings.share_port)},
         "oidc_roles": GroupRoles(settings.oidc_roles).projects,
     }
-    warnings, headers = [], owner_headers(settings.data_dir)
+    warnings = []
     with contextlib.suppress(*client.FAILURES):
         for setting, projects in named.items():
             for project in sorted(projects - {"", "*"}):
-                body = json.dumps({"id": project}).encode()
-                if client.request(endpoint, _GET_PROJECT, body, headers=headers, timeout=10)[0] == HTTPStatus.NOT_FOUND:
+                if lacks_project(settings, endpoint, project):
                     warnings.append(f"{setting} names the project {project!r}, which does not exist")
     return warnings
+
+
+def lacks_project(settings: Settings, endpoint: str, project: str) -> bool:
+    """Raises one of `client.FAILURES`."""
+    body, headers = json.dumps({"id": project}).encode(), owner_headers(settings.data_dir)
+    return client.request(endpoint, _GET_PROJECT, body, headers=headers, timeout=10)[0] == HTTPStatus.NOT_FOUND

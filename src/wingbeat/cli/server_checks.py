@@ -11,6 +11,7 @@ from wingbeat.cli.errors import command, status_command
 from wingbeat.cli.findings import Finding, Level
 from wingbeat.cli.named_projects import unknown_projects
 from wingbeat.cli.running import data_dir_option, degraded, readiness, try_rpc
+from wingbeat.cli.target import other_folder_hint
 from wingbeat.sdk.commands import Selection
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, ServerInfo
@@ -26,7 +27,8 @@ def check_server(settings: Settings) -> Iterator[Finding]:
         elif folder.server_died():
             yield Finding("server", Level.FAIL, f"crashed or was killed (data folder {folder.path})", start)
         else:
-            todo = f"{start}; or name another server's folder with --data-dir"
+            hint = "" if data_dir_option(folder) else other_folder_hint("doctor", {})
+            todo = hint or f"{start}; or name another server's folder with --data-dir"
             yield Finding("server", Level.WARN, f"not running (data folder {folder.path})", todo)
         return
     ready, why = readiness(info.endpoint)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shlex
 import sys
 import time
 from typing import Any
@@ -21,7 +20,7 @@ from wingbeat.cli.expiry import SERVED_CERTIFICATE, expiry_of
 from wingbeat.cli.options import folder_of, output_option, setting_options
 from wingbeat.cli.running import PAUSES_PATH, data_dir_option, describe, readiness
 from wingbeat.cli.slurm_status import fetch_jobs, job_lines, tunnel_command
-from wingbeat.cli.target import configured_elsewhere
+from wingbeat.cli.target import other_folder_hint
 from wingbeat.cli.terminal import echo, style
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.local.folder import DataFolder
@@ -56,8 +55,8 @@ def status(output: str, **values: Any) -> None:
             text = f"This command shows only a local server, not {remote}. To check that: {check}" + (
                 f"\n{text}" if starting or folder.path.exists() else ""
             )
-        elif (option := configured_elsewhere(values)).startswith("--data-dir"):
-            text += f"\nThis project uses another data folder: {command('wingbeat', 'status', *shlex.split(option))}"
+        elif hint := other_folder_hint("status", values):
+            text += f"\n{hint}"
         code = EXIT_FAILED if starting else EXIT_NOT_RUNNING
     else:
         facts = {

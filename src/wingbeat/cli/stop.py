@@ -13,6 +13,7 @@ from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import folder_of, setting_options
 from wingbeat.cli.running import wait_until
+from wingbeat.cli.target import other_folder_hint
 from wingbeat.cli.terminal import echo
 from wingbeat.machine.system.processes import signal_process
 from wingbeat.server.local.folder import DataFolder, StopRequest
@@ -38,6 +39,8 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
             refuse_if_elsewhere(folder, values)
         what = "; terminated the tasks left by a previous server" if ended else ""
         echo(f"Wingbeat is not running (data folder {folder.path}){what}.")
+        if hint := other_folder_hint("stop", values):
+            echo(hint)
         sys.exit(EXIT_NOT_RUNNING)
     folder.request_stop(StopRequest(keep_tasks=keep_tasks))
     try:

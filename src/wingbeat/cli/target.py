@@ -217,6 +217,14 @@ def configured_elsewhere(values: Mapping[str, Any]) -> str:
     return ""
 
 
+def other_folder_hint(verb: str, values: Mapping[str, Any]) -> str:
+    """For a command that has found no server in the default data folder. Empty unless the project has another."""
+    option = configured_elsewhere(values)
+    if not option.startswith("--data-dir"):
+        return ""
+    return f"This project uses another data folder: {command('wingbeat', verb, *shlex.split(option))}"
+
+
 def serves(folder: DataFolder, endpoint: str) -> bool:
     """Whether that is where the folder's server listens, or listened last."""
     known = [configured_endpoint(folder.client_config)]

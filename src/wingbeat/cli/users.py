@@ -17,6 +17,7 @@ from wingbeat.auth.users import User, key_id
 from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.errors import CliError
 from wingbeat.cli.exposure import warn_of_keys
+from wingbeat.cli.flyte_config import project_files
 from wingbeat.cli.options import output_option
 from wingbeat.cli.server import Server, on_server, server_options
 from wingbeat.cli.terminal import echo
@@ -151,9 +152,14 @@ def _issue(server: Server, verb: str, name: str, folder: Path | None, **request:
     echo(
         f"Issued key {issued['id']} to {name} ({_describe(issued['roles'])}) for {issued['endpoint']}.\n"
         f"Send the folder {folder} to {name} over a private channel. To use it:\n"
-        f"  source {shlex.quote(str(folder / 'activate'))}\n  {command_line('flyte', 'get', 'run')}"
+        f"  source {shlex.quote(str(folder / 'activate'))}\n  {command_line('flyte', *_config(folder), 'get', 'run')}"
     )
     warn_of_keys(folder, f"Send it, then delete it: rm -r {shlex.quote(str(folder))}")
+
+
+def _config(folder: Path) -> tuple[str | Path, ...]:
+    """The option that `flyte` needs here to read that folder's configuration, after `activate`."""
+    return ("--config", folder / "config.yaml") if any(project_files()) else ()
 
 
 @users.command("sso-config")
@@ -168,7 +174,7 @@ def sso_config(server: Server, folder: Path) -> None:
     except OSError as error:
         raise CliError(f"cannot create {folder}: {error.strerror}; name a new folder with --folder", "") from None
     activate = shlex.quote(str(folder / "activate"))
-    login = command_line("flyte", "whoami")
+    login = command_line("flyte", *_config(folder), "whoami")
     echo(f"Share the folder {folder}; it holds no secret. To log in:\n  source {activate}\n  {login}")
 
 
