@@ -15,6 +15,7 @@ from flyteidl2.core.interface_pb2 import TypedInterface
 from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.task.common_pb2 import Outputs
 from tests.storage.conftest import bucket, bucket_storage, s3, scheme  # noqa: F401
+from tests.storage.refusing_bucket import ARCHIVED, refusing_bucket
 
 from wingbeat.catalog.inventory import DataLost, Inventories, inventory_uri
 from wingbeat.catalog.locations import may_name_data
@@ -213,3 +214,46 @@ async def test_a_retry_gets_the_result_of_the_operation_that_timed_out():
         await asyncio.wait_for(operations.run("key", slow), 0.001)
     gate.set()
     assert [await operations.run("key", slow) for _ in range(2)] == [1, 2]
+
+
+@pytest.fixture
+def store():
+    with refusing_bucket() as server:
+        yield server
+
+
+@pytest.mark.parametrize("recorded", [True, False], ids=["inventory", "earlier release"])
+@pytest.mark.parametrize("case", ["file", "folder", "pickle file"])
+async def test_an_archived_file_is_not_reused_until_it_is_restored(store, case, recorded):
+    result, (kind, make) = Result(store.storage), VALUES[case]
+    await result.store((kind, await value if asyncio.iscoroutine(value := make(result)) else value), record=recorded)
+    store.refuse(result.file, *ARCHIVED)
+    assert await result.loss(recorded) == f"{result.file} is unavailable: InvalidObjectState: Sorry"
+    store.errors.clear()
+    assert await result.loss(recorded) == ""
+
+
+async def test_of_a_folder_only_the_largest_files_are_read(store):
+    result = Result(store.storage)
+    for size in range(100):
+        store.add(f"{result.data}/part{size}", b"x" * size)
+    await result.store((Dir, Dir(path=result.data)))
+    assert await result.loss() == ""
+    assert {key.rpartition("/")[2] for key in store.reads if "/data/" in key} == {f"part{n}" for n in range(92, 100)}
+
+
+async def test_outputs_in_an_archive_tier_are_not_reused_and_an_outage_is_no_loss(store):
+    result = Result(store.storage)
+    await result.store((File, File(path=result.file)))
+    store.refuse(result.file, 503, "SlowDown")
+    with pytest.raises(StorageUnavailable, match="SlowDown"):
+        await result.loss()
+    store.refuse(result.uri, 409, "BlobArchived")
+    assert await result.loss() == f"{result.uri} is unavailable: BlobArchived: Sorry"
+
+
+async def test_a_folder_with_an_odd_key_is_not_reused_because_the_sdk_cannot_list_it_either(store):
+    result = Result(store.storage)
+    await result.store((Dir, Dir(path=result.data)))
+    store.add(f"{result.data}//late")
+    assert "raw/p/d/data//late" in await result.loss()

@@ -11,6 +11,7 @@ import pytest
 from flyte.io import File
 from flyteidl2.artifact.artifact_service_pb2 import CreateArtifactRequest, DeleteArtifactRequest
 from flyteidl2.task.common_pb2 import Inputs, Outputs
+from tests.storage.refusing_bucket import BASE, refusing_bucket
 
 from wingbeat.control import Retention, RetentionPolicy
 from wingbeat.control.pruning.neighbours import Tenure
@@ -407,3 +408,45 @@ async def test_a_file_that_only_a_stored_pickle_names_keeps_its_run(plane, messa
     for _ in range(2):
         await pruning.prune(ALL)
         assert await runs(plane) == {"maker", "holder"} and await plane.storage.get(weights) == b"weights"
+
+
+@contextlib.asynccontextmanager
+async def old_runs_in_a_bucket(plane, *names):
+    with refusing_bucket() as store:
+        for name in names:
+            await run(plane, name)
+            base = f"{BASE}/runs/local/default/development/{name}"
+            query = "UPDATE actions SET run_output_base = ? WHERE run = ?"
+            await plane.db.write(lambda c, row=(base, name), query=query: c.execute(query, row))
+            await plane.db.write(lambda c: c.execute("UPDATE actions SET run_spec = ?", (b"",)))
+            store.add(f"{base}/a0/1/outputs.pb")
+            store.add(f"{BASE}/raw/default/development/{name}/a0/1/file")
+        yield store
+
+
+@pytest.mark.parametrize("odd", ["a0/1//late", "a0/1/two\nlines"])
+async def test_an_odd_key_is_named_and_stops_no_other_run(plane, odd):
+    async with old_runs_in_a_bucket(plane, "r1", "r2") as store:
+        store.add(uri := f"{BASE}/raw/default/development/r1/{odd}")
+        done = await retention(plane, storage=store.storage).prune(ALL)
+        assert len(done.failures) == 1 and repr(odd)[1:-1] in done.failures[0]
+        assert await runs(plane) == set() and all("raw/default/development/r1/" in key for key in store.objects)
+        del store.objects[uri.removeprefix("s3://bucket/")]
+        await retention(plane, storage=store.storage).finish()
+        assert not store.objects
+
+
+@pytest.mark.parametrize("odd", ["/late", "runs//late", "raw/two\nlines", "datasets/two\nlines"])
+async def test_an_odd_key_outside_the_runs_keeps_none_of_their_data(plane, odd):
+    async with old_runs_in_a_bucket(plane, "r1") as store:
+        store.add(f"{BASE}/{odd}")
+        assert (await retention(plane, storage=store.storage).prune(ALL)).failures == []
+        assert list(store.objects) == [f"base/{odd}"]
+
+
+async def test_nothing_is_pruned_while_outputs_that_may_refer_to_it_cannot_be_listed(plane):
+    async with old_runs_in_a_bucket(plane, "r1") as store:
+        store.add(f"{BASE}/runs/local/two\nlines")
+        with pytest.raises(NotNow, match=r"runs/local/two\\nlines"):
+            await retention(plane, storage=store.storage).prune(ALL)
+        assert await runs(plane) == {"r1"} and len(store.objects) == 3

@@ -193,14 +193,15 @@ async def test_an_outage_of_the_storage_is_waited_out_and_is_no_miss(world, monk
 
     async def unavailable(*uris):
         if not hangs and not over.is_set():
-            raise StorageUnavailable("connection refused")
+            raise StorageUnavailable("no connection after 3 ms", answer="connection refused")
         await over.wait()
         return await sizes(*uris)
 
     monkeypatch.setattr(world.storage, "sizes", unavailable)
     monkeypatch.setattr(hits, "WAIT_SECONDS", 0.05 if hangs else 5)
     await world.task("second", returns_folder=True)
-    assert await world.waits("second") == "waiting for the storage, to check the cached outputs of p/d/r1/first"
+    reason = "waiting for the storage, to check the cached outputs of p/d/r1/first"
+    assert await world.waits("second") == (reason if hangs else f"{reason} (connection refused)")
     monkeypatch.setattr(hits, "WAIT_SECONDS", 5)
     over.set()
     world.controller.requeue(RUN.action("second"))

@@ -9,6 +9,7 @@ from wingbeat.plugins import Transition
 from wingbeat.resources import ActionPhase, ErrorInfo, PluginPhase
 from wingbeat.storage import StorageUnavailable
 from wingbeat.storage.folder import FolderStorage
+from wingbeat.storage.protocol import RequestRefused
 
 A0 = RUN.action("a0")
 KILLED = Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=ErrorInfo("killed", code="Killed", kind="SYSTEM"))
@@ -18,11 +19,14 @@ RUNNING = Transition(phase=PluginPhase.RUNNING)
 class Observed(FolderStorage):
     requests = 0
     down = False
+    refuses = False
 
     async def head(self, uri):
         self.requests += 1
         if self.down:
-            raise StorageUnavailable(f"no answer to request {self.requests}")
+            raise StorageUnavailable(f"no answer to request {self.requests}", answer="503 SlowDown")
+        if self.refuses:
+            raise RequestRefused(f"{uri} is unavailable: AccessDenied")
         return await super().head(uri)
 
     async def existing(self, *uris):
@@ -113,12 +117,21 @@ async def test_a_relaunch_waits_for_the_storage_at_no_charge(world, training, mo
         return storage.requests > 10
 
     await world.until(tried_often, "more lookups than the budget of system failures")
-    assert "waiting for the storage" in (await world.records.get(A0)).wait_reason
+    reason = (await world.records.get(A0)).wait_reason
+    assert reason.startswith("waiting for the storage") and reason.endswith("(503 SlowDown)")
     assert list(training.sources) == [0]
     storage.down = False
     await world.phase("a0", ActionPhase.SUCCEEDED)
     assert training.sources[1] == {1}
     assert sum("waiting for the storage" in message for message in await events(world)) == 1
+
+
+async def test_a_refused_lookup_ends_the_action_with_the_answer_and_overwrites_no_checkpoint(world, training):
+    training.script, training.storage.refuses = [(True, USER)], True
+    await world.create(new_action("a0", retries=1, root=training.storage.base_uri))
+    record = await world.phase("a0", ActionPhase.FAILED)
+    assert "AccessDenied" in record.error.message
+    assert list(training.sources) == [0]
 
 
 async def test_outside_the_storage_a_retry_gets_the_path_of_the_previous_attempt(world, training):

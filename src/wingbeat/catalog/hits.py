@@ -62,7 +62,13 @@ class Hits:
         except StorageUnavailable as error:
             if not is_outage(error):
                 raise
-            return CatalogAnswer(CacheStatus.LOOKUP_FAILURE, source=entry.source, problem=str(error), pending=True)
+            return CatalogAnswer(
+                CacheStatus.LOOKUP_FAILURE,
+                source=entry.source,
+                problem=str(error),
+                pending=True,
+                storage_answer=error.answer,
+            )
 
     async def _copy(self, action: TaskAction, entry: Entry, prefix: str) -> CatalogAnswer:
         storage, outputs, report = self._storage, f"{prefix}/outputs.pb", f"{prefix}/report.html"

@@ -26,12 +26,13 @@ from google.protobuf.message import DecodeError
 
 from wingbeat.catalog.fixed_paths import RANDOM_NAME
 from wingbeat.catalog.locations import Location, in_literals, in_pickle, may_name_data
+from wingbeat.catalog.readable import require_readable
 from wingbeat.database import Database
 from wingbeat.database.times import to_micros
 from wingbeat.sdk.walker import printable
 from wingbeat.storage import FolderStorage, ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 from wingbeat.storage.layout import UPLOADED, owner_of
-from wingbeat.storage.protocol import MAX_READ_BYTES
+from wingbeat.storage.protocol import MAX_READ_BYTES, RequestRefused
 
 log = structlog.get_logger("wingbeat.catalog")
 
@@ -58,7 +59,7 @@ _WRITER = re.compile(r"/([^/]+)/([^/]+)/([^/]+)/([^/]+)/\d+/")
 
 
 class DataLost(Exception):
-    """Outputs must not be reused. The message names a file that is missing or damaged."""
+    """Outputs must not be reused. The message names a file that is missing, damaged or cannot be read."""
 
 
 class Checked(NamedTuple):
@@ -124,6 +125,8 @@ class Inventories:
             if isinstance(self._storage, FolderStorage):  # In an unmounted folder, every file looks deleted.
                 await self._storage.check_mounted()
             raise
+        except RequestRefused as error:
+            raise DataLost(str(error)) from error
 
     def writers(self, uri: str, message: Any) -> dict[str, Writer]:
         """For the `Inputs` or `Outputs` at `uri`: who wrote each location in them, as far as its path tells."""
@@ -215,6 +218,7 @@ class Inventories:
         found = await self._sizes(list(recorded)) if recorded else {}
         if problem := await asyncio.to_thread(_difference, self._storage.base_uri, recorded, found):
             raise DataLost(problem)
+        await self._require_readable(recorded)
         grown = (path for path, files in recorded.items() if len(found[path]) > len(files))
         added = (name for path in grown for name in found[path] if name not in recorded[path])
         return Checked(data, stored, printable(next(added, "")))
@@ -227,6 +231,7 @@ class Inventories:
                 raise DataLost(f"{printable(storage.join(path))} is missing or empty")
             if path in named and named[path].pickled and not await self._ends_as_pickle(path, files.get("", 0)):
                 raise DataLost(f"{printable(storage.join(path))} is truncated")
+        await self._require_readable(inventory)
         folders = [storage.join(path) for path, files in inventory.items() if "" not in files]
         if folders and isinstance(storage, FolderStorage):
             ended = (await storage.head(uri)).modified_at
@@ -236,6 +241,12 @@ class Inventories:
         with contextlib.suppress(StorageUnavailable, OutsideStorage):  # Only later checks need it.
             await storage.put(inventory_uri(uri), encoded)
         return encoded
+
+    async def _require_readable(self, inventory: Inventory) -> None:
+        try:
+            await require_readable(self._storage, inventory)
+        except ObjectMissing as error:
+            raise DataLost(printable(str(error))) from None
 
     async def _ends_as_pickle(self, path: str, size: int) -> bool:
         return size > 0 and await self._storage.get_range(self._storage.join(path), size - 1, 1) == pickle.STOP

@@ -24,6 +24,7 @@ from wingbeat.engine.state import EngineState
 from wingbeat.plugins import Transition
 from wingbeat.resources import ActionId, CacheStatus, PluginPhase, Reason, TaskAction
 from wingbeat.resources.event_data import CacheEviction
+from wingbeat.storage.protocol import with_answer
 
 log = structlog.get_logger("wingbeat.engine")
 
@@ -55,6 +56,8 @@ class CatalogAnswer(msgspec.Struct, frozen=True):
     """There is an entry, but the storage has not yet shown whether its data is complete."""
     changed_input: str = ""
     """With a hit: data at a fixed path that was written after the entry."""
+    storage_answer: str = ""
+    """With a pending check: see `StorageUnavailable.answer`."""
 
 
 class Catalog(Protocol):
@@ -253,10 +256,11 @@ class Caching:
 
 
 def _wait_for_storage(action: TaskAction, answer: CatalogAnswer) -> Transition:
-    """Only the log gets the error, because its text may differ each time and would add an event for each try."""
+    """Only the log gets the whole error, because its text may differ each time and would add an event for each try."""
     if answer.problem:
         log.warning("cannot check cached outputs", run=action.id.run, action=action.id.action, error=answer.problem)
     reason = f"waiting for the storage, to check the cached outputs of {answer.source or 'an earlier run'}"
+    reason = with_answer(reason, answer.storage_answer)
     seconds = HEARTBEAT if answer.problem else RECHECK_SECONDS
     return Transition(phase=PluginPhase.WAITING_FOR_CACHE, reason=reason, check_after=seconds)
 

@@ -11,8 +11,9 @@ import msgspec
 from wingbeat.engine.state import EngineState
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import Transition
-from wingbeat.resources import PluginPhase, TaskAction
-from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
+from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, TaskAction
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
+from wingbeat.storage.protocol import StorageRefusal, with_answer
 
 RETRY_SECONDS = 5.0
 """Until a failed lookup is repeated."""
@@ -38,9 +39,14 @@ async def newest_checkpoint(storage: Storage, context: TaskExecutionContext) -> 
     return context.attempt
 
 
-def wait_for_storage(context: TaskExecutionContext) -> Transition:
-    # Without the error's text, which may differ each time and would add an event for each try.
+def after_failed_lookup(context: TaskExecutionContext, error: StorageUnavailable) -> Transition:
+    """An outage is waited out. A refusal is a system failure, so that the action ends if the refusal lasts."""
+    if isinstance(error, StorageRefusal):
+        message = f"cannot look for a checkpoint: {error}. Check the server's access to the storage"
+        info = ErrorInfo(message, code="StorageRefused", kind=ErrorKind.SYSTEM)
+        return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=info)
     reason = f"waiting for the storage, to look for a checkpoint at {context.paths.checkpoint}"
+    reason = with_answer(reason, error.answer)
     return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=RETRY_SECONDS)
 
 

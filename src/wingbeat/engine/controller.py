@@ -251,7 +251,7 @@ class Controller:
         return None
 
     async def _find_checkpoint(self, r: _Reconcile, workload: Workload) -> Decision | None:
-        """A decision to wait while the storage is unavailable: starting without the checkpoint would overwrite it."""
+        """A decision if the storage does not tell: starting without the checkpoint would overwrite it."""
         if (storage := self._storage) is None or not checkpoints.needs_lookup(r.action, r.state):
             return None
 
@@ -268,7 +268,7 @@ class Controller:
                 await refresh_paths()
         except StorageUnavailable as error:
             log.warning("checkpoint lookup failed", run=r.action.id.run, action=r.action.id.action, error=str(error))
-            return self._decide(r, checkpoints.wait_for_storage(workload.context))
+            return self._decide(r, checkpoints.after_failed_lookup(workload.context, error))
         return None
 
     def _hold(self, r: _Reconcile) -> Decision | None:

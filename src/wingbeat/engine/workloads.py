@@ -154,7 +154,7 @@ class Workloads:
             async with asyncio.timeout(self._timeout.seconds):
                 found = await newest_checkpoint(storage, workload.context)
         except TimeoutError:
-            raise StorageUnavailable(f"no response within {self._timeout.seconds:g} s") from None
+            raise StorageUnavailable(f"no response within {self._timeout.seconds:g} s", answer="timed out") from None
         workload.context = resuming_from(workload.context, found)
         return found
 

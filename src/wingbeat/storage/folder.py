@@ -4,6 +4,7 @@ them with no configuration at all."""
 from __future__ import annotations
 
 import asyncio
+import builtins
 import datetime as dt
 import errno
 import os
@@ -41,6 +42,7 @@ from wingbeat.storage.protocol import (
     ObjectInfo,
     ObjectMissing,
     OutsideStorage,
+    SkippedFolder,
     StorageFull,
     StorageUnavailable,
 )
@@ -83,7 +85,10 @@ class FolderStorage:
     async def check_mounted(self) -> None:
         """Raise StorageUnavailable if the root itself is gone."""
         if not await asyncio.to_thread(os.path.isdir, self._real):
-            raise StorageUnavailable(f"the storage folder {self.base_uri} does not exist. Mount its file system")
+            raise StorageUnavailable(
+                f"the storage folder {self.base_uri} does not exist. Mount its file system",
+                answer="its folder is not mounted",
+            )
 
     def join(self, *parts: str) -> str:
         return "/".join([self.base_uri, *checked_elements(parts, of="/".join(parts))])
@@ -305,7 +310,7 @@ class FolderStorage:
                 folder.entries[:] = [entry for entry in folder.entries if entry.name != staged]
                 yield f"{self.base_uri}{below}/{folder.path}", folder
 
-    async def stored(self) -> dict[str, ObjectInfo]:
+    async def stored(self, skipped: builtins.list[SkippedFolder] | None = None) -> dict[str, ObjectInfo]:
         return await asyncio.to_thread(self._stored)
 
     def _stored(self) -> dict[str, ObjectInfo]:
@@ -402,11 +407,12 @@ def _problems(path: Path | str) -> Iterator[None]:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             what = "the disk is full" if error.errno == errno.ENOSPC else "the disk quota is exceeded"
             raise StorageFull(
-                f"{what} at {path}: free some space there, or move the data folder (--data-dir)"
+                f"{what} at {path}: free some space there, or move the data folder (--data-dir)", answer=what
             ) from error
         if error.errno in (errno.EROFS, errno.EACCES, errno.EPERM, errno.EIO, errno.ESTALE):
             raise (EntryUnusable if isinstance(error, PermissionError) else StorageUnavailable)(
-                f"{printable(str(path))} cannot be used: {os.strerror(error.errno)}. Check its owner and mode"
+                f"{printable(str(path))} cannot be used: {os.strerror(error.errno)}. Check its owner and mode",
+                answer=os.strerror(error.errno),
             ) from error
         raise
 

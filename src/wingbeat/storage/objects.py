@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import contextlib
 import datetime as dt
 import importlib
@@ -13,10 +14,11 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import obstore
-from obstore.exceptions import AlreadyExistsError, BaseError, NotFoundError, PermissionDeniedError, PreconditionError
+from obstore.exceptions import AlreadyExistsError, BaseError, NotFoundError, PreconditionError
 
 from wingbeat.storage.access import AZURE_KEYS, access_variables, aws_profile, store_config
 from wingbeat.storage.layout import MARKER as MARKER
+from wingbeat.storage.listing import list_around_odd_keys
 from wingbeat.storage.names import checked_elements
 from wingbeat.storage.protocol import (
     ELSEWHERE,
@@ -24,6 +26,7 @@ from wingbeat.storage.protocol import (
     ObjectMissing,
     OutsideStorage,
     RequestRefused,
+    SkippedFolder,
     StorageUnavailable,
     StorageUnusable,
     answer_of,
@@ -195,12 +198,13 @@ class ObjectStorage:
             raise self._problem(uri, error) from error
 
     async def get_range(self, uri: str, start: int, length: int) -> bytes:
-        if start >= (await self.head(uri)).size:
-            return b""  # The store's refusal would look like an outage.
         try:
             return bytes(await obstore.get_range_async(self.store, self.key(uri), start=start, length=length))
         except (BaseError, OSError) as error:
-            raise self._problem(uri, error) from error
+            problem = self._problem(uri, error)
+            if isinstance(problem, RequestRefused) and start >= (await self.head(uri)).size:
+                return b""  # Stores refuse a range behind the end.
+            raise problem from error
 
     async def put(self, uri: str, data: bytes) -> None:
         try:
@@ -306,9 +310,9 @@ class ObjectStorage:
             raise self._problem(uri, error) from error
         return ""
 
-    async def stored(self) -> dict[str, ObjectInfo]:
+    async def stored(self, skipped: builtins.list[SkippedFolder] | None = None) -> dict[str, ObjectInfo]:
         try:
-            found = await obstore.list(self.store).collect_async()
+            found = await list_around_odd_keys(self.store, self.base_uri, "", [] if skipped is None else skipped)
         except (BaseError, OSError) as error:
             raise self._problem(self.base_uri, error) from error
         return {
@@ -336,6 +340,4 @@ class ObjectStorage:
     def _problem(self, uri: str, error: Exception) -> Exception:
         if isinstance(error, (NotFoundError, FileNotFoundError)):
             return ObjectMissing(f"object {uri} not found")
-        if isinstance(error, PermissionDeniedError):
-            return RequestRefused(*unreachable(uri, error).args)
         return unreachable(uri, error)

@@ -6,18 +6,32 @@ A URI is a bare absolute path (the default: a folder) or `s3://bucket/key` and i
 
 from __future__ import annotations
 
+import builtins
 import datetime as dt
 import re
 from collections.abc import Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
+
+from wingbeat.sdk.walker import printable
+from wingbeat.storage.answers import classify, is_odd_key
 
 
 class ObjectInfo(msgspec.Struct, frozen=True):
     size: int
     """Bytes."""
     modified_at: dt.datetime
+
+
+class SkippedFolder(NamedTuple):
+    """A folder of a bucket that holds a key which cannot be listed."""
+
+    uri: str
+    problem: str
+    """It names the key."""
+    hidden: bool
+    """Whether the listing lacks the whole folder. Otherwise it lacks only names that sort no later than `0`."""
 
 
 class ObjectMissing(Exception):
@@ -30,6 +44,11 @@ class OutsideStorage(Exception):
 
 class StorageUnavailable(Exception):
     """The storage is unreachable or full. The message gives the cause and the remedy."""
+
+    def __init__(self, *args: object, answer: str = "") -> None:
+        super().__init__(*args)
+        self.answer = answer
+        """The cause in a few words that are the same for each try. Empty if it is unknown."""
 
 
 class StorageUnusable(StorageUnavailable):
@@ -44,17 +63,31 @@ class StorageUnusable(StorageUnavailable):
 def unreachable(uri: str, error: Exception) -> StorageUnavailable:
     """What a failed request to an object store is to whoever asked for `uri`, with the store's own answer: it says
     whether the key, the bucket or the network is at fault."""
-    return StorageUnavailable(f"{uri} is unavailable: {answer_of(error)}")
+    message, answer = f"{uri} is unavailable: {answer_of(error)}", classify(error)
+    if answer.passes:
+        return StorageUnavailable(message, answer=answer.brief)
+    return RequestRefused(message, answer=answer.brief, uri=uri)
+
+
+def with_answer(reason: str, answer: str) -> str:
+    """The reason of a wait with `StorageUnavailable.answer`. An error's whole text would add an event for each try."""
+    return f"{reason} ({answer})" if answer else reason
 
 
 def answer_of(error: Exception) -> str:
     """What an object store said, in one line. S3 answers in XML, with much around the two parts that help."""
+    if is_odd_key(error):  # The key's line breaks and spaces are part of it.
+        return printable(str(error).split("\n\nDebug source")[0])
     text = " ".join(str(error).split("\n\n")[0].split()) or repr(error)
     parts = [found.group(1) for tag in ("Code", "Message") if (found := re.search(f"<{tag}>([^<]+)</{tag}>", text))]
     return ": ".join(parts) if parts else text[:400]
 
 
-class EntryUnusable(StorageUnavailable):
+class StorageRefusal(StorageUnavailable):
+    """The storage works, but does not serve this file or folder until somebody changes something."""
+
+
+class EntryUnusable(StorageRefusal):
     """One file or folder cannot be read or removed, as when it belongs to another user. The others are unaffected."""
 
 
@@ -62,13 +95,18 @@ class StorageFull(StorageUnavailable):
     """No space is left (or the quota is used up); what was being written is not there."""
 
 
-class RequestRefused(StorageUnavailable):
-    """An object store has denied access to one object or prefix."""
+class RequestRefused(StorageRefusal):
+    """An object store has refused a request, as for a lack of permissions or for an archived object."""
+
+    def __init__(self, *args: object, answer: str = "", uri: str = "") -> None:
+        super().__init__(*args, answer=answer)
+        self.uri = uri
+        """Of the object or prefix."""
 
 
 def is_outage(error: StorageUnavailable) -> bool:
     """Whether the same request is likely to succeed later without anyone's help."""
-    return not isinstance(error, (EntryUnusable, StorageFull, RequestRefused))
+    return not isinstance(error, (StorageRefusal, StorageFull))
 
 
 MAX_READ_BYTES = 256 * 1024 * 1024
@@ -124,8 +162,8 @@ class Storage(Protocol):
     async def written_after(self, uri: str, since: dt.datetime) -> str:
         """The URI of something in this file or folder that was modified after `since`, or empty."""
 
-    async def stored(self) -> dict[str, ObjectInfo]:
-        """List all objects, by URI."""
+    async def stored(self, skipped: builtins.list[SkippedFolder] | None = None) -> dict[str, ObjectInfo]:
+        """List all objects, by URI. A bucket adds the folders with odd keys to `skipped`."""
 
     async def delete_prefix(self, prefix: str) -> int:
         """Remove the object `prefix` or all objects below it; the number removed. The base itself is refused."""

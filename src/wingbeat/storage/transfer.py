@@ -113,7 +113,12 @@ def reading(storage: Storage, uri: str) -> Iterator[tuple[int, Chunks]]:
     def ranges(first: int, count: int) -> Iterator[bytes]:
         left = size - first if count < 0 else count
         while left:
-            data = bytes(obstore.get_range(cloud.store, key, start=first, length=min(8 << 20, left)))
+            try:
+                data = bytes(obstore.get_range(cloud.store, key, start=first, length=min(8 << 20, left)))
+            except FileNotFoundError:
+                raise ObjectMissing(f"object {uri} not found") from None
+            except Exception as error:
+                raise unreachable(uri, error) from error
             first, left = first + len(data), left - len(data)
             yield data
 

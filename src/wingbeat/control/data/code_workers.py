@@ -20,8 +20,7 @@ from wingbeat.control.data.spare_workers import SpareWorkers
 from wingbeat.control.edits.verdicts import Edits, encode
 from wingbeat.control.edits.worker import OUT_OF_MEMORY, Limits, Request
 from wingbeat.machine.system import cgroups
-from wingbeat.storage import Storage
-from wingbeat.storage.protocol import unreachable
+from wingbeat.storage import Storage, StorageUnavailable
 from wingbeat.storage.transfer import reading
 
 log = structlog.get_logger("wingbeat.control")
@@ -148,8 +147,8 @@ class ComparisonWorkers:
         with reading(self._storage, uri) as (_, pieces):
             try:
                 return b"".join(pieces(first, count))
-            except Exception as error:
-                raise unreachable(uri, error) from error
+            except OSError as error:  # Of a file in a folder
+                raise StorageUnavailable(f"{uri} is unavailable: {error}") from error
 
 
 async def _start_worker() -> asyncio.subprocess.Process:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 import msgpack
+import structlog
 from flyteidl2.task.common_pb2 import Inputs
 
 from wingbeat.catalog.fixed_paths import RANDOM_NAME, is_fixed, rewritten
@@ -20,8 +21,10 @@ from wingbeat.catalog.operations import Operations
 from wingbeat.control.data.blobs import read_inputs
 from wingbeat.control.rpc.errors import ControlError
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
-from wingbeat.storage.protocol import EntryUnusable
+from wingbeat.storage.protocol import RequestRefused, StorageRefusal
 from wingbeat.storage.transfer import reading
+
+log = structlog.get_logger("wingbeat.recovery")
 
 CONTENT_BYTES = 2 << 30
 """A larger file, folder or frame counts by its URI."""
@@ -43,7 +46,7 @@ class InputDigests:
 
     async def read(self, uri: str) -> Any | None:
         """None if they are gone or damaged."""
-        with contextlib.suppress(ControlError, OutsideStorage, EntryUnusable):
+        with contextlib.suppress(ControlError, OutsideStorage, StorageRefusal):
             return await read_inputs(self._storage, uri)
         return None
 
@@ -56,14 +59,22 @@ class InputDigests:
         return _digest(inputs, {uri: await self._content(uri, files) for uri, files in found.items()})
 
     async def rewritten(self, inputs: Any, since: dt.datetime) -> str:
-        """Data at a path of the user's choice that has been written after `since`, or empty."""
-        return await rewritten(self._storage, _uris(inputs), since)
+        """Data at a path of the user's choice that has been written after `since`, or empty. What a bucket refuses
+        to show may have been."""
+        try:
+            return await rewritten(self._storage, _uris(inputs), since)
+        except RequestRefused as error:
+            log.warning("an input cannot be checked, and counts as changed", error=str(error))
+            return error.uri
 
     async def _sizes(self, uris: list[str]) -> dict[str, dict[str, int]]:
         return dict(zip(uris, await self._storage.sizes(*uris), strict=True)) if uris else {}
 
     async def _files(self, inputs: Any) -> dict[str, dict[str, int]]:
-        found = await self._sizes(_uris(inputs))
+        try:
+            found = await self._sizes(_uris(inputs))
+        except RequestRefused:
+            return {}  # The URIs are compared instead.
         return {uri: files for uri, files in found.items() if files and sum(files.values()) <= CONTENT_BYTES}
 
     async def _content(self, uri: str, files: dict[str, int]) -> str:
@@ -86,7 +97,7 @@ class InputDigests:
                     digest.update(ascii((name, size)).encode())
                     for piece in pieces(0, -1) if size else ():
                         digest.update(piece)
-        except (ObjectMissing, OutsideStorage, EntryUnusable):
+        except (ObjectMissing, OutsideStorage, StorageRefusal):
             return uri
         return digest.hexdigest()
 

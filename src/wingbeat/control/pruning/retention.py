@@ -23,6 +23,7 @@ from prometheus_client import Counter
 from wingbeat.control.pruning.neighbours import Tenure, sole_tenure, why_shared, without_nested
 from wingbeat.control.pruning.pickles import Pickles
 from wingbeat.control.pruning.references import Folders, reached
+from wingbeat.control.pruning.unlisted import require_all_messages, unlisted_tops
 from wingbeat.control.pruning.used import EVERYWHERE, Named, Owner, Within, folders_of, inputs_since, named
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import Missing, NotNow
@@ -35,7 +36,7 @@ from wingbeat.resources import RunId, TaskAction
 from wingbeat.sdk import advice
 from wingbeat.sdk.walker import printable
 from wingbeat.storage import ObjectInfo, ObjectMissing, OutsideStorage, Storage
-from wingbeat.storage.protocol import MAX_READ_BYTES, EntryUnusable
+from wingbeat.storage.protocol import MAX_READ_BYTES, EntryUnusable, SkippedFolder, StorageRefusal
 from wingbeat.stores import Conflict, NotFound, Selector, Store
 from wingbeat.stores.bulk import PAGE, pages
 
@@ -239,7 +240,11 @@ class Retention:
         async for run, theirs in paced(own.items()):
             for folder in theirs:
                 folders.add(folder, run)
-        stored = await self._storage.stored()
+        skipped: list[SkippedFolder] = []
+        stored = await self._storage.stored(skipped)
+        for each in skipped:
+            log.warning("skipped a folder", error=each.problem)
+        await require_all_messages(self._db, self._storage, skipped)
         base = self._storage.base_uri
         ours = await asyncio.to_thread(without_nested, stored, base)
         shared = "" if policy.uploads is None else await why_shared(await self._tenure(), self._db, ours, base)
@@ -259,6 +264,8 @@ class Retention:
             if (place := folders.place(uri)) and place[0] not in stay:
                 sizes[place[0]] += info.size
                 tops[place[0]].add(place[1])
+        for owner, top in unlisted_tops(skipped, folders, own):
+            tops[owner].add(top)
         last = {folder for theirs in own.values() for folder in theirs}
         return _Plan(
             folders=folders,
@@ -421,7 +428,7 @@ class Retention:
     async def _delete(self, folder: str, failures: list[str]) -> bool:
         try:
             await self._storage.delete_prefix(folder)
-        except EntryUnusable as error:
+        except StorageRefusal as error:
             log.warning("could not prune a folder", error=str(error))
             failures.append(str(error))
             return False

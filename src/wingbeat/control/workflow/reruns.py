@@ -25,7 +25,7 @@ from wingbeat.database import RecordNotFound, Records, rows
 from wingbeat.resources import ActionId, ActionPhase, ActionRecord, ActionType, CacheStatus
 from wingbeat.resources.records import Rerun
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
-from wingbeat.storage.protocol import EntryUnusable
+from wingbeat.storage.protocol import StorageRefusal
 
 _REMEMBERED_PARENTS = 4096
 _REMEMBERED_BATCHES = 20_000
@@ -169,7 +169,7 @@ class Reruns:
         try:
             stored = await self._storage.get(uri, limit=_OUTPUT_BYTES)
             literals = [each.value for each in Outputs.FromString(stored).literals]
-        except (ObjectMissing, OutsideStorage, EntryUnusable, DecodeError, ValueError):
+        except (ObjectMissing, OutsideStorage, StorageRefusal, DecodeError, ValueError):
             return False
         files = (each.uri for each in in_literals(literals) if not each.pickled and not each.offloaded)
         return any(self._storage.relative(uri) is not None for uri in files)

@@ -39,6 +39,7 @@ from wingbeat.plugins.connector.client import UNAVAILABLE_CODES, Connector, Conn
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.storage import ObjectMissing, Storage, StorageUnavailable
+from wingbeat.storage.protocol import RequestRefused
 
 FIRST_POLL, LAST_POLL = 0.5, 30.0
 """Seconds until a job is first polled, and the longest between two polls; they grow by half."""
@@ -260,6 +261,10 @@ class ConnectorPlugin:
             return Transition(phase=phase, reason=resource.message or "in progress", check_after=wait)
         try:
             return await self._ended(context, connector, meta, resource)
+        except RequestRefused as error:
+            message = f"the job has finished, but its result cannot be stored: {error}. Check the server's access"
+            info = ErrorInfo(message, code="StorageRefused", kind=ErrorKind.SYSTEM)
+            return Transition(phase=PluginPhase.PERMANENT_FAILURE, error=info)  # A retry would repeat the job.
         except (StorageUnavailable, OSError) as error:
             # No reason to do the job again.
             reason = f"the job has finished, but its result cannot be stored yet: {error}"

@@ -43,6 +43,7 @@ from wingbeat.plugins.pod.watch import PodWatch
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ActionId, PluginPhase, PodRecord
 from wingbeat.storage import Storage, StorageUnavailable
+from wingbeat.storage.protocol import RequestRefused
 
 STATE_VERSION = 1
 POD_TEMPLATES = Resource("", "v1", "podtemplates")
@@ -201,6 +202,8 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         try:
             transition = await self._handle(context)
             transition = await self.cluster.pods.masks.transition(self._namespace, context, transition)
+        except RequestRefused:
+            raise  # Waiting does not help, so the engine counts a system failure.
         except (Unreachable, StorageUnavailable) as error:
             transition = during_outage(context, error)
         else:

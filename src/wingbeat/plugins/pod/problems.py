@@ -13,6 +13,7 @@ from wingbeat.plugins.pod.settings import Json
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import PluginPhase, Reason
 from wingbeat.storage import StorageUnavailable
+from wingbeat.storage.protocol import with_answer
 
 RETRY_SECONDS = 5.0
 _REPORTED = "problem"
@@ -47,11 +48,12 @@ def template_warnings(context: TaskExecutionContext, pod_template: Json | None, 
 
 def during_outage(context: TaskExecutionContext, error: Exception) -> Transition:
     """Keep the phase and try again. A relaunch would not help, and would discard the work of a finished pod."""
-    storage = isinstance(error, StorageUnavailable)
-    problem = "the storage is unavailable" if storage else "the API server is unavailable"
+    if isinstance(error, StorageUnavailable):
+        problem = "the storage is unavailable"
+        reason = with_answer(problem, error.answer)
+    else:
+        problem, reason = "the API server is unavailable", str(error)
     if not context.state:
-        # Each new text becomes an event, and the storage's errors differ from try to try.
-        reason = problem if storage else str(error)
         return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=RETRY_SECONDS)
     wait = Transition(phase=PluginPhase.UNDEFINED, reason=problem, check_after=RETRY_SECONDS)
     return with_problem(context, wait, problem, f" ({error})")
