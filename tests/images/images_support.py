@@ -41,10 +41,11 @@ def wheel(
     code: str = "",
     needs: tuple[str, ...] = (),
     listed: dict[str, str] | None = None,
+    tag: str = "py3-none-any",
 ) -> Path:
     """A package with one module, whose VERSION is its version. `listed` replaces texts in its RECORD."""
     folder.mkdir(parents=True, exist_ok=True)
-    path = folder / f"{name}-{number}-py3-none-any.whl"
+    path = folder / f"{name}-{number}-{tag}.whl"
     about = f"Metadata-Version: 2.1\nName: {name}\nVersion: {number}\n" + "".join(
         f"Requires-Dist: {n}\n" for n in needs
     )
@@ -52,7 +53,7 @@ def wheel(
     files = {
         f"{name}.py": f"VERSION = {number!r}\n{code}",
         f"{info}/METADATA": about,
-        f"{info}/WHEEL": "Wheel-Version: 1.0\nGenerator: test\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        f"{info}/WHEEL": f"Wheel-Version: 1.0\nGenerator: test\nRoot-Is-Purelib: true\nTag: {tag}\n",
     }
     with zipfile.ZipFile(path, "w") as archive:
         for place, text in files.items():

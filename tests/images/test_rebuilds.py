@@ -102,6 +102,20 @@ def test_a_release_that_is_gone_is_not_substituted(own_builds, index, tmp_path, 
     assert run(own_builds.build(image), VERSION) == "2.0"
 
 
+@pytest.mark.parametrize("first_fits", [True, False], ids=["a better wheel", "another host"])
+def test_another_wheel_of_the_recorded_version_is_accepted_and_all_versions_stay(own_builds, index, first_fits):
+    made = own_builds.build(image := spec(pip(index, "wren", "finch")))
+    before = {each.name: each.version for each in own_builds.store.lockfile(made.digest).packages}
+    prune(own_builds)
+    wheel(index, "wren", "1.0", code="OTHER = 1", tag=f"py{PYTHON.replace('.', '')}-none-any")
+    wheel(index, "wren", "2.0")
+    wheel(index, "finch", "9.0")
+    if not first_fits:
+        (index / "wren-1.0-py3-none-any.whl").unlink()
+    assert run(own_builds.build(image), "import wren; print(wren.VERSION, wren.OTHER)") == "1.0 1"
+    assert {each.name: each.version for each in own_builds.store.lockfile(made.digest).packages} == before
+
+
 def test_a_purged_record_is_no_consent_to_other_versions(own_builds, index):
     made = own_builds.build(image := spec(pip(index, "wren")))
     own_builds.store.save_recipe(made.digest, image, None)

@@ -266,6 +266,8 @@ class Builder:
         )
         if node.pin and node.pin.required and (differences := node.pin.step.differences(step.packages)):
             raise pinning.not_reproducible(node.pin.record, differences, attempt.pinned_failure)
+        for each in node.pin.step.other_wheels(step.packages) if node.pin else ():
+            self._log.say(str(each))
         locked = Lockfile(sdk=plan.recipe.sdk, layers=len(site.titles), steps=(*(parent.steps if parent else ()), step))
         lockfile.write(site.directory / LOCKFILE, locked, mode=0o400, sync=False)
         if node is plan.nodes[-1]:

@@ -188,6 +188,8 @@ class ContainerBuilder:
         if differences := locked.steps[-1].differences(found):
             self._run(["rmi", image])
             raise pinning.not_reproducible(record, differences, failure)
+        for each in locked.steps[-1].other_wheels(found):
+            self._log.say(str(each))
         return found
 
     def _packages(self, image: str) -> tuple[Package, ...]:

@@ -23,7 +23,13 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     """Read from an environment of an earlier release, from which a purge may have removed packages."""
 
     def differences(self, found: Sequence[Package]) -> list[Difference]:
-        return [each for each in packages.differences(self.packages, found) if each.recorded or not self.partial]
+        """Those that a rebuild must not have."""
+        differences = [each for each in packages.differences(self.packages, found) if not each.is_other_wheel]
+        return [each for each in differences if each.recorded or not self.partial]
+
+    def other_wheels(self, found: Sequence[Package]) -> list[Difference]:
+        """The differences that a rebuild accepts, and reports."""
+        return [each for each in packages.differences(self.packages, found) if each.is_other_wheel]
 
 
 class Lockfile(msgspec.Struct, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from wingbeat.sdk.walker import raise_errors, walk
 INDEX, CONDA, LOCAL, URL = "", "conda", "local", "url"
 _CONDA_FILE = re.compile(r"(?P<name>[\w.-]+)-(?P<version>[\w.+!]+-[\w.+]+)\.json", re.ASCII)
 _CONDA_HASH = re.compile(r'"sha256":\s*"([0-9a-f]{64})"')
+_TAG_OR_BUILD = re.compile(r"^(?:Tag|Build): *([\w.-]+)", re.MULTILINE | re.ASCII)
 _BUILT_HERE = re.compile(r"^Tag: .*-linux_", re.MULTILINE)
 
 
@@ -28,6 +29,8 @@ class Package(msgspec.Struct, frozen=True, omit_defaults=True):
     """`INDEX`, `CONDA`, `LOCAL`, `URL`, or `git+URL@COMMIT`."""
     sha256: str = ""
     """Of a conda package's archive, or of a wheel's list of files and their hashes. Empty if it is unknown."""
+    wheel: str = ""
+    """Which of its release's files an index gave: the wheel's tags and build number. Empty if it is unknown."""
 
     @property
     def key(self) -> tuple[bool, str]:
@@ -59,7 +62,17 @@ class Difference(msgspec.Struct, frozen=True):
     def is_content_only(self) -> bool:
         return str(self.recorded) == str(self.found)
 
+    @property
+    def is_other_wheel(self) -> bool:
+        """Whether it is another file of the same release. A release can gain wheels, and installers take the most
+        specific one that fits the host. They cannot be asked for a certain one."""
+        if self.recorded is None or self.found is None or not self.is_content_only:
+            return False
+        return bool(self.recorded.wheel and self.found.wheel) and self.recorded.wheel != self.found.wheel
+
     def __str__(self) -> str:
+        if self.recorded and self.found and self.is_other_wheel:
+            return f"{self.found} is now the wheel for {self.found.wheel} instead of {self.recorded.wheel}"
         if self.recorded is None or self.found is None:
             return f"{self.found} is new" if self.found else f"{self.recorded} is missing"
         return f"{self.found} has other files" if self.is_content_only else f"{self.recorded} became {self.found}"
@@ -95,7 +108,7 @@ def of_environment(directory: Path, wheels: Iterable[Wheel], clean: Callable[[st
 
 def of_wheel(wheel: Wheel, clean: Callable[[str], str] = str) -> Package:
     if not wheel.direct_url:
-        return Package(wheel.name, wheel.version, INDEX, _content_hash(wheel))
+        return Package(wheel.name, wheel.version, INDEX, _content_hash(wheel), _tags(wheel))
     try:
         origin = msgspec.json.decode(wheel.direct_url, type=_DirectUrl)
         source = _source(origin)
@@ -113,6 +126,10 @@ def _source(origin: _DirectUrl) -> str:
     source = f"git+{parts.scheme}://{user}{parts.netloc.rpartition('@')[2]}{parts.path}@{origin.vcs_info.commit_id}"
     source += f"#subdirectory={origin.subdirectory}" if origin.subdirectory else ""
     return URL if re.search(r"\s", source) else source
+
+
+def _tags(wheel: Wheel) -> str:
+    return " ".join(sorted(_TAG_OR_BUILD.findall(wheel.description)))
 
 
 def _content_hash(wheel: Wheel) -> str:
