@@ -20,7 +20,7 @@ from wingbeat.scheduling.pauses import Pause, Pauses
 from wingbeat.slurm import machine as assembly
 from wingbeat.slurm import poller, submit_limits, submitter
 from wingbeat.slurm.commands import Row
-from wingbeat.slurm.errors import AtLimit, Unreachable
+from wingbeat.slurm.errors import Unreachable, classify
 from wingbeat.slurm.node.protocol import Hello
 from wingbeat.slurm.site import Demand, Site
 
@@ -42,6 +42,7 @@ class Slurm:
     def __init__(self):
         self.rows, self.room, self.calls, self.sacct = {}, {}, [], {}
         self.options = {}
+        self.limit = "QOSMaxSubmitJobPerUserLimit"
         self.down = self.scontrol_error = ""
         self._partitions, self._ids = {}, itertools.count(1)
 
@@ -58,7 +59,7 @@ class Slurm:
         count, partition = int(given.get("array", "0-0")[2:]) + 1, given["partition"]
         self._answer("sbatch", count)
         if sum(self._partitions[id] == partition for id in self.rows) + count > self.room.get(partition, 10**6):
-            raise AtLimit("QOSMaxSubmitJobPerUserLimit")
+            raise classify(self.limit)
         job = str(next(self._ids))
         for index in range(count):
             id = f"{job}_{index}" if count > 1 else job

@@ -11,7 +11,7 @@ from wingbeat.plugins import Transition
 from wingbeat.resources import PluginPhase
 from wingbeat.scheduling.budget import Amount, Budget, Capacity, Queue
 from wingbeat.slurm.claims import requested
-from wingbeat.slurm.commands import job_list
+from wingbeat.slurm.commands import Row, job_list
 from wingbeat.slurm.errors import AgainstPolicy
 from wingbeat.slurm.plugins import OnSlurm
 
@@ -85,6 +85,48 @@ async def test_a_full_partition_delays_no_other(jobs):
     assert await jobs.has(6) == ["g0", *names("c", 5)]
     await jobs.until(lambda: jobs.machine.budget.is_queued("g4"))
     assert await jobs.reason("g4") == "waiting for Slurm to accept more jobs: QOSMaxSubmitJobPerUserLimit"
+
+
+@pytest.mark.parametrize("limit", ["AssocMaxSubmitJobLimit", "QOSMaxSubmitJobPerUserLimit"])
+async def test_a_limit_that_leaves_a_user_without_jobs_no_room_fails_and_names_the_options(jobs, limit):
+    jobs.slurm.room["main"], jobs.slurm.limit = 0, limit
+    jobs.slurm.rows["9"] = Row(id="9", name="earlier", index=0, state="COMPLETED")
+    jobs.slurm._partitions["9"] = "gpu"
+    await jobs.launch(*names("a", 3))
+    await jobs.until(lambda: all(job.record.end for job in jobs.table.jobs.values()))
+    for token in names("a", 3):
+        error = jobs.table.jobs[token].record.end.error
+        assert error.code == "SlurmRefused"
+        assert all(word in error.message for word in (limit, "--account", "--qos", "--partition=main"))
+
+
+@pytest.mark.parametrize(
+    ("limit", "others"),
+    [("AssocMaxSubmitJobLimit", "PENDING"), ("AssocGrpSubmitJobsLimit", ""), ("MaxSubmitJobsPerAccount", "")],
+)
+async def test_a_limit_that_other_jobs_may_have_filled_is_waited_for(jobs, limit, others):
+    jobs.slurm.room["main"], jobs.slurm.limit = 0, limit
+    if others:
+        jobs.slurm.rows["9"] = Row(id="9", name="by hand", index=0, state=others)
+        jobs.slurm._partitions["9"] = "main"
+    await jobs.launch("a")
+    await jobs.until(lambda: jobs.slurm.count("sbatch") > 3)
+    jobs.slurm.room["main"] = 2
+    assert await jobs.has(1) == ["a"]
+
+
+async def test_a_limit_whose_last_job_has_just_ended_fails_nothing(jobs):
+    jobs.slurm.room["main"], submit = 0, jobs.slurm.submit
+
+    async def frees_the_place(options, script):
+        try:
+            return await submit(options, script)
+        finally:
+            jobs.slurm.room["main"] = 1
+
+    jobs.slurm.submit = frees_the_place
+    await jobs.launch("a")
+    assert await jobs.has(1) == ["a"]
 
 
 async def test_a_refusal_that_names_no_limit_delays_only_jobs_of_its_kind(jobs):

@@ -4,7 +4,7 @@ import pytest
 
 from wingbeat.slurm import errors
 from wingbeat.slurm.commands import Commands, Limits, Row, parse_rows
-from wingbeat.slurm.reasons import never_starts
+from wingbeat.slurm.reasons import lacks_capacity, never_starts
 
 POLICY = "Job violates accounting/QOS policy (job submit limit, user's size and/or time limits)"
 MESSAGES = {
@@ -88,7 +88,8 @@ def test_the_last_line_decides_what_a_failure_means(kind, text):
 @pytest.mark.parametrize(
     ("output", "kind"),
     [
-        (f"sbatch: error: AssocMaxSubmitJobLimit\nsbatch: error: {POLICY}", errors.AtLimit),
+        (f"sbatch: error: AssocMaxSubmitJobLimit\nsbatch: error: {POLICY}", errors.AtUserLimit),
+        (f"sbatch: error: AssocGrpSubmitJobsLimit\nsbatch: error: {POLICY}", errors.AtLimit),
         (f"sbatch: error: QOSMaxWallDurationPerJobLimit\nsbatch: error: {POLICY}", errors.Refused),
         ("sbatch: unrecognized option '--acount'\nTry \"sbatch --help\" for more information", errors.Invalid),
         ("The cluster is closed.\nTry again on Monday.", errors.Unavailable),
@@ -110,6 +111,29 @@ async def test_a_cancellation_at_a_rate_limit_is_repeated():
     await answering("", 1, "scancel: error: Kill job error on job id 7: Invalid job id specified").cancel(["7"])
     with pytest.raises(errors.Unreachable):
         await answering("", 1, "scancel: error: Rate limit exceeded, please retry later").cancel(["7"])
+
+
+@pytest.mark.usefixtures("starts_processes")
+async def test_a_command_that_times_out_is_reported_with_what_it_had_printed(tmp_path, monkeypatch):
+    message = "Slurm job queue full, sleeping and retrying"
+    (sbatch := tmp_path / "sbatch").write_text(f"#!/bin/sh\necho 'sbatch: error: {message}' >&2\nexec sleep 600\n")
+    sbatch.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    with pytest.raises(errors.Unreachable, match=f"sbatch timed out after 2 s: {message}"):
+        await Commands(timeout=2).submit((), "")
+
+
+@pytest.mark.parametrize(
+    ("reason", "verdict"),
+    [
+        ("Resources", True),
+        ("No suitable topology unit found", True),
+        ("Insufficient resources in topology unit", True),
+        ("BeginTime", False),
+    ],
+)
+def test_the_reasons_of_a_full_cluster(reason, verdict):
+    assert lacks_capacity(Row(id="7", name="x", index=0, state="PENDING", reason=reason)) is verdict
 
 
 def test_rows_of_squeue_among_a_banner():

@@ -194,15 +194,26 @@ class Commands:
                 )
         except OSError as error:
             raise Unreachable(f"{command[0]} cannot be run: {error.strerror}") from None
+        output, errors = bytearray(), bytearray()
         try:
             async with asyncio.timeout(timeout):
-                output, errors = await process.communicate()
+                await asyncio.gather(_collect(process.stdout, output), _collect(process.stderr, errors))
+                await process.wait()
         except TimeoutError:
-            raise Unreachable(f"{command[0]} timed out after {timeout:g} s") from None
+            message = f"{command[0]} timed out after {timeout:g} s"
+            if said := summary(errors.decode(errors="replace")):  # At MaxJobCount, sbatch says so and keeps trying.
+                message += f": {said}"
+            raise Unreachable(message) from None
         finally:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
         return process.returncode or 0, output.decode(errors="replace"), errors.decode(errors="replace")
+
+
+async def _collect(stream: asyncio.StreamReader | None, text: bytearray) -> None:
+    """Unlike `communicate`, it keeps what was read when it is cancelled."""
+    while stream is not None and (chunk := await stream.read(1 << 16)):
+        text += chunk
 
 
 def start_folder() -> Path:

@@ -21,6 +21,10 @@ class AtLimit(Deferred):
     """Too many jobs are submitted. Fewer, or the same later, may be accepted."""
 
 
+class AtUserLimit(AtLimit):
+    """The limit counts only this user's jobs. Sites set it to 0 to close an account."""
+
+
 class AgainstPolicy(AtLimit):
     """Slurm has not said which limit it is, so it may concern only jobs of this size."""
 
@@ -47,6 +51,7 @@ class Invalid(Refused):
 
 _POLICY = "violates accounting/QOS policy"
 _SUBMIT_LIMIT = re.compile(r"(Max|Grp)Submit")
+_USER_LIMIT = re.compile(r"AssocMaxSubmitJobLimit|QOSMaxSubmitJobPerUserLimit")
 _OTHER_LIMIT = re.compile(r"\b(QOS|Assoc)(Max|Min|Grp)")
 _TABLE: tuple[tuple[type[SlurmError], str], ...] = (
     (ArrayTooLarge, r"invalid job array specification"),
@@ -83,7 +88,7 @@ def classify(errors: str) -> SlurmError:
     message = summary(errors)
     last = next(reversed(_lines(errors)), "")
     if _SUBMIT_LIMIT.search(message):  # Slurm names the limit on a line of its own.
-        return AtLimit(message)
+        return AtUserLimit(message) if _USER_LIMIT.search(message) else AtLimit(message)
     if _POLICY in last:
         return Refused(message) if _OTHER_LIMIT.search(message) else AgainstPolicy(message)
     return next((kind for kind, pattern in _TABLE if re.search(pattern, last, re.IGNORECASE)), Refused)(message)

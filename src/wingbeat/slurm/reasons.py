@@ -11,7 +11,7 @@ _AT_A_LIMIT = re.compile(
     r"Partition(TimeLimit|NodeLimit|Config)|BadConstraints|DependencyNeverSatisfied|(Account|QOS)NotAllowed|"
     r"(QOS|Assoc(iation)?)(Max\w+Per(Job|Node)(Limit)?|Min\w+)"
 )
-_LACKS_CAPACITY = re.compile(r"Resources|Priority|Nodes required|^(QOS|Assoc)")
+_LACKS_CAPACITY = re.compile(r"Resources|Priority|Nodes required|topology unit|^(QOS|Assoc)")
 
 
 def lacks_capacity(row: Row) -> bool:

@@ -7,15 +7,26 @@ import contextlib
 import itertools
 import math
 import time
+from collections.abc import Sequence
 
 from wingbeat.crashpoints import crash_point
 from wingbeat.machine.protocol import BatchJob
+from wingbeat.slurm import submit_limits
 from wingbeat.slurm.claims import MAX_JOBS, limit_scope
 from wingbeat.slurm.commands import Commands
-from wingbeat.slurm.errors import AgainstPolicy, ArrayTooLarge, AtLimit, Deferred, Refused, Unavailable, Unreachable
+from wingbeat.slurm.errors import (
+    AgainstPolicy,
+    ArrayTooLarge,
+    AtLimit,
+    AtUserLimit,
+    Deferred,
+    Refused,
+    Unavailable,
+    Unreachable,
+)
 from wingbeat.slurm.events import Named, On, Rejected, Submitted
 from wingbeat.slurm.files import JobFiles
-from wingbeat.slurm.jobs import refusal
+from wingbeat.slurm.jobs import ENDED_STATES, refusal
 from wingbeat.slurm.submit_limits import SubmitLimits
 from wingbeat.slurm.table import Batch, Job, JobTable
 
@@ -26,6 +37,10 @@ GROW_SECONDS = 30.0
 SUBMIT_INTERVAL = 0.2
 LARGEST_ARRAY = 1000
 """Slurm's default `MaxArraySize` allows it. A smaller limit is found by halving."""
+_CLOSED_ACCOUNT = (
+    "You have no jobs, so this limit allows none. Give the queue an --account, and a --qos and --partition, that you "
+    "may use"
+)
 
 
 class Submitter:
@@ -90,7 +105,7 @@ class Submitter:
             if any(map(table.paused, jobs)):  # A pause has begun meanwhile.
                 return self._put_back(jobs)
             crash_point("slurm.before-sbatch")
-            id = await self._commands.submit(*self._files.submission(avoiding, name, len(jobs)))
+            id = await self._sbatch(jobs, *self._files.submission(avoiding, name, len(jobs)))
             crash_point("slurm.after-sbatch")
             self.limits.accepted(kind, len(jobs))
         except Unreachable as error:
@@ -113,6 +128,31 @@ class Submitter:
             table.apply_all((job, Submitted(name, each)) for job, each in zip(jobs, ids, strict=True))
             table.admit()
         return None
+
+    async def _sbatch(self, jobs: list[Job], options: Sequence[str], script: str) -> str:
+        """Like `Commands.submit`, but a limit of the user is a refusal if it has no room for a first job. One such
+        answer does not show that, because their last job may have ended in between."""
+        try:
+            return await self._commands.submit(options, script)
+        except AtUserLimit:
+            if len(jobs) > 1 or await self._user_has_jobs():
+                raise
+            await asyncio.sleep(submit_limits.AFTER_END_SECONDS)
+            if self._table.paused(jobs[0]):
+                raise
+        try:
+            return await self._commands.submit(options, script)
+        except AtUserLimit as error:
+            if await self._user_has_jobs():
+                raise
+            raise Refused(f"{error}\n{_CLOSED_ACCOUNT}") from None
+
+    async def _user_has_jobs(self) -> bool:
+        """Unfinished ones, also of other programs. True if that is unknown."""
+        try:
+            return any(row.state not in ENDED_STATES for row in await self._commands.jobs())
+        except Unreachable:
+            return True
 
     def _put_back(self, jobs: list[Job]) -> None:
         self._table.apply_all((job, On.RETURNED) for job in jobs)
