@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 os.environ.setdefault("UV_SYSTEM_CERTS", "1")
 
 PROBES = {"bubblewrap": "bwrap --unshare-all --ro-bind / / true", "user namespaces": "unshare -Urm true"}
+PROBES["a C compiler"] = "command -v cc"
 PROBES["sandboxes"] = "command -v slirp4netns && test -w /dev/net/tun && unshare -Urn ip link add type veth"
 """What `@pytest.mark.needs` can name, and a command that succeeds where it is available."""
 

@@ -8,11 +8,23 @@ import re
 import shutil
 import subprocess
 from pathlib import Path
+from typing import NamedTuple
+
+from wingbeat.machine.system import cuda_order
 
 VARIABLE = "CUDA_VISIBLE_DEVICES"
 _LOADERS = (("nvidia-modprobe", "-u", "-c", "0"), ("nvidia-smi", "-L"))
 """The first creates `/dev/nvidia-uvm`, the second the node of every GPU."""
 _LOAD_SECONDS = 30
+
+
+class _Card(NamedTuple):
+    """A GPU as the driver describes it in /proc. `minor` is the N of `/dev/nvidiaN`."""
+
+    bus_id: str
+    uuid: str
+    model: str
+    minor: int
 
 
 def load_driver() -> bool:
@@ -51,6 +63,7 @@ def select(count: int | None) -> tuple[str, ...]:
     """The first `count` visible GPUs, or all. Raises ValueError if fewer are known to be visible."""
     if count != 0:
         load_driver()
+        _in_cuda_order(_cards(Path("/")))  # It may take seconds, and is remembered for the launches.
     devices = visible()
     if count is None or count <= len(devices):
         return devices[:count]
@@ -72,16 +85,33 @@ def isolate(assigned: tuple[str, ...], root: Path = Path("/")) -> tuple[list[str
     nodes = {int(path.name[6:]): path for path in root.glob("dev/nvidia[0-9]*") if path.name[6:].isdigit()}
     control = sorted({*root.glob("dev/nvidia*"), *root.glob("dev/dxg")} - {*nodes.values()})
     usable = [minor for minor in sorted(nodes) if os.access(nodes[minor], os.R_OK | os.W_OK)]
-    minors, in_bus_order = {}, []
-    for file in sorted(root.glob("proc/driver/nvidia/gpus/*/information")):
-        fields = dict(re.findall(r"^([^:]+):\s*(.*)$", file.read_text(), re.MULTILINE))
-        if (minor := fields.get("Device Minor", "")).isdigit() and int(minor) in usable:
-            minors[fields.get("GPU UUID", "")] = int(minor)
-            in_bus_order.append(int(minor))
-    minors |= {str(index): minor for index, minor in enumerate(in_bus_order or usable)}
+    cards = _in_cuda_order([card for card in _cards(root) if card.minor in usable])
+    minors = {card.uuid: card.minor for card in cards}
+    minors |= {str(index): minor for index, minor in enumerate([card.minor for card in cards] or usable)}
     # CUDA accepts any unique prefix of a UUID.
     chosen = [minors.get(name, next((minors[x] for x in minors if x.startswith(name)), None)) for name in assigned]
     if None in chosen:
         return [*map(str, (*control, *nodes.values()))], assigned
     own = [nodes[minor] for minor in chosen if minor is not None]
     return [*map(str, (*control, *own))], tuple(map(str, range(len(own))))
+
+
+def _cards(root: Path) -> list[_Card]:
+    """In the order of the PCI bus."""
+    cards = []
+    for file in sorted(root.glob("proc/driver/nvidia/gpus/*/information")):
+        try:
+            fields = dict(re.findall(r"^([^:]+):\s*(.*)$", file.read_text(), re.MULTILINE))
+        except OSError:  # A card that has fallen off the bus
+            continue
+        if (minor := fields.get("Device Minor", "")).isdigit():
+            cards.append(_Card(file.parent.name, fields.get("GPU UUID", ""), fields.get("Model", ""), int(minor)))
+    return cards
+
+
+def _in_cuda_order(cards: list[_Card]) -> list[_Card]:
+    """Equal cards stay in the order of the bus, so CUDA is asked only about different ones."""
+    if len({card.model for card in cards}) < 2:
+        return cards
+    indexes = {bus_id: index for index, bus_id in enumerate(cuda_order.bus_ids())}
+    return sorted(cards, key=lambda card: indexes.get(card.bus_id, len(indexes)))
