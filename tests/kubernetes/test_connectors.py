@@ -20,6 +20,7 @@ from wingbeat.logs.archive import JobLogs
 from wingbeat.plugins.connector import Connectors
 from wingbeat.resources import ActionPhase, copy
 from wingbeat.server.kubernetes.cluster import ClusterEngine, ClusterSettings
+from wingbeat.storage.protocol import RequestRefused
 
 from .nestboxes import FOR_EVER, create_key, hatch, inputs, template
 from .world import RUN, World, idle_world
@@ -174,6 +175,17 @@ async def test_a_task_that_nobody_does_fails_with_words_and_has_no_pod(boxes: Bo
     assert record.error.code == "PluginNotFound"
     assert "'bird_house'" in record.error.message and "--connectors" in record.error.message
     assert await boxes.pods() == []
+
+
+async def test_a_job_whose_result_the_storage_refuses_fails_with_the_answer(boxes: Boxes, monkeypatch) -> None:
+    async def refuses(uri, data):
+        raise RequestRefused(f"{uri} is unavailable: AccessDenied")
+
+    put = boxes.storage.put
+    monkeypatch.setattr(boxes.storage, "put", lambda uri, data: (put if "inputs" in uri else refuses)(uri, data))
+    await hatch(boxes, 3)
+    error = (await boxes.phase(ActionPhase.FAILED)).error
+    assert error.code == "StorageRefused" and "AccessDenied" in error.message
 
 
 async def test_a_job_that_ends_while_nothing_can_be_stored_is_not_done_again(boxes: Boxes, said: Path) -> None:

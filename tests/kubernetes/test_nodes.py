@@ -16,6 +16,7 @@ from wingbeat.resources import ActionPhase
 from wingbeat.server.console.action import explain
 from wingbeat.server.console.query import Query
 from wingbeat.storage import StorageUnavailable
+from wingbeat.storage.protocol import RequestRefused
 
 from .jobs import Operator
 from .node import Node
@@ -169,6 +170,20 @@ async def test_a_pod_that_ends_while_the_storage_is_down_keeps_its_result(cluste
     cluster.controller.requeue(ROOT)
     await cluster.phase(ActionPhase.SUCCEEDED)
     assert await cluster.pods() == [POD]
+
+
+async def test_a_refusal_of_the_storage_is_a_system_failure_that_names_the_answer(cluster, monkeypatch):
+    async def refuses(*uris):
+        raise RequestRefused("outputs.pb is unavailable: AccessDenied")
+
+    async def counted():
+        status = (await cluster.store.get(ROOT)).status
+        return status.system_failures and "AccessDenied" in str(status)
+
+    await running(cluster)
+    monkeypatch.setattr(cluster.storage, "existing", refuses)
+    await cluster.ends()
+    await cluster.until(counted, "the refusal is counted")
 
 
 class Owning(Shared):

@@ -1,0 +1,39 @@
+"""A recovery compares inputs that a bucket refuses to show without waiting, and without taking them for unchanged."""
+
+import datetime as dt
+
+import pytest
+from flyteidl2.task.common_pb2 import Inputs
+from tests.storage.refusing_bucket import ARCHIVED, BASE, refusing_bucket
+
+from wingbeat.control.data.input_digests import InputDigests
+
+
+@pytest.fixture
+def store():
+    with refusing_bucket() as server:
+        yield server
+
+
+def inputs_with(uri):
+    return Inputs(literals=[{"name": "data", "value": {"scalar": {"blob": {"uri": uri}}}}])
+
+
+async def test_a_folder_that_cannot_be_listed_counts_as_changed(store):
+    store.add(f"{BASE}/tables/day/file")
+    digests, inputs, now = InputDigests(store.storage), inputs_with(f"{BASE}/tables/day"), dt.datetime.now(dt.UTC)
+    assert await digests.rewritten(inputs, now) == ""
+    before = await digests.shape(inputs)
+    store.add(f"{BASE}/tables/day//late")
+    assert await digests.rewritten(inputs, now) == f"{BASE}/tables/day"
+    assert await digests.shape(inputs) != before
+
+
+async def test_an_archived_file_equals_no_other(store):
+    old, new = f"{BASE}/old/file", f"{BASE}/new/file"
+    for uri in (old, new):
+        store.add(uri)
+    digests = InputDigests(store.storage)
+    assert await digests.content(inputs_with(old)) == await digests.content(inputs_with(new))
+    store.refuse(old, *ARCHIVED)
+    assert await digests.content(inputs_with(old)) != await digests.content(inputs_with(new))
