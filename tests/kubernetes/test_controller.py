@@ -25,6 +25,7 @@ from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.kubernetes.manifests import manifests
 from wingbeat.server.kubernetes.preflight import Preflight
+from wingbeat.stores.kubernetes import TASKACTIONS
 
 from .flyte import Flyte
 from .installing import install, on_loopback
@@ -144,6 +145,32 @@ async def test_it_runs_actions_reports_them_and_ends_when_told(start: Start, out
         assert (link.name, link.uri) == ("Loki", f"https://loki.example/{outside.namespace}/r1-a0-0")
     replica.process.send_signal(signal.SIGTERM)
     assert await asyncio.to_thread(replica.process.wait, 30) == 0, replica.log
+
+
+async def test_what_flyte_has_recovered_ends_with_the_earlier_result_and_runs_nothing(
+    start: Start, outside: World, flyte: Flyte, client: Client
+) -> None:
+    replica = start("one")
+    await replica.says('"working"')
+    outputs = "s3://bucket/earlier/a5/2/outputs.pb"
+    specs = {
+        "task": {"recoveredFrom": {"sourceRunName": "r0", "outputUri": outputs, "attempts": 2, "cacheStatus": 2}},
+        "question": {"actionType": "condition", "recoveredFrom": {"sourceRunName": "r0", "output": "eWVz"}},
+    }
+    ended = {}
+    for name, spec in specs.items():
+        identity = {"project": RUN.project, "domain": RUN.domain, "runName": RUN.run, "actionName": name}
+        body = {"apiVersion": "flyte.org/v1", "kind": "TaskAction", "metadata": {"name": f"{RUN.run}-{name}"}}
+        await client.request("POST", TASKACTIONS.path(outside.namespace), body={**body, "spec": identity | spec})
+        ended[name] = status = (await finished(outside, name)).status
+        assert [(each.type, each.reason) for each in status.conditions if each.status == "True"] == [
+            ("Succeeded", "Recovered")
+        ]
+    assert (ended["task"].attempts, ended["question"].signal_value, await outside.pods()) == (2, b"yes", [])
+    assert [(e.id.name, e.phase, e.attempt, e.outputs.output_uri, e.cache_status) for e in flyte.events] == [
+        ("task", ActionPhase.RECOVERED, 2, outputs, CacheStatus.HIT),
+        ("question", ActionPhase.RECOVERED, 1, "", CacheStatus.DISABLED),
+    ]
 
 
 async def test_a_cached_task_runs_once(start: Start, outside: World, flyte: Flyte) -> None:

@@ -17,6 +17,7 @@ from wingbeat.resources.taskaction import (
     ObjectMeta,
     OwnerReference,
     PhaseTransition,
+    RecoveredFrom,
     TaskActionSpec,
     TaskActionStatus,
 )
@@ -55,7 +56,7 @@ def struct(kind, **special):
 ACTIONS = st.builds(
     TaskAction,
     metadata=struct(ObjectMeta, owner_references=st.lists(struct(OwnerReference), max_size=2)),
-    spec=struct(TaskActionSpec),
+    spec=struct(TaskActionSpec, recovered_from=st.none() | struct(RecoveredFrom)),
     status=struct(
         TaskActionStatus,
         conditions=st.lists(struct(Condition), max_size=3),

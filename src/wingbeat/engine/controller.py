@@ -36,6 +36,7 @@ from wingbeat.engine.decide import (
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import TaskFacts, task_facts, validation_problem
 from wingbeat.engine.queueing import ReconcileQueue
+from wingbeat.engine.recovered import decide_recovered
 from wingbeat.engine.state import NO_SLOT, EngineState, read_state, written_at
 from wingbeat.engine.steps import Step, next_step
 from wingbeat.engine.suspension import Suspensions, is_suspended
@@ -46,7 +47,7 @@ from wingbeat.execution import AttemptPaths, BadOutputBase
 from wingbeat.execution.fields import Mode, review_template
 from wingbeat.pacing import paced
 from wingbeat.plugins import PluginRegistry, Transition
-from wingbeat.resources import ActionId, CacheStatus, PluginPhase, Reason, TaskAction
+from wingbeat.resources import ActionId, CacheStatus, PluginPhase, Reason, TaskAction, unknown_fields
 from wingbeat.resources.taskaction import FINALIZER
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.storage import Storage, StorageUnavailable
@@ -123,7 +124,9 @@ class Controller:
 
     async def _advance(self, r: _Reconcile, step: Step, problem: str) -> bool:
         """Reconcile a live action. Returns whether to reconcile it again at once."""
-        # 1. Validate the spec.
+        # 1. Validate the spec, unless it already has the result.
+        if step is Step.RECOVERED:
+            return await self._apply(r.action, decide_recovered(r.action, r.state, now=r.now))
         if step is Step.REJECT:
             return await self._apply(r.action, _reject(r, "InvalidSpec", problem))
 
@@ -225,11 +228,15 @@ class Controller:
                 f"{', '.join(self._workloads.registry.task_types)}. Use one of these and run the task again"
             )
             return _reject(r, "PluginNotFound", message)
-        if self._review is not None and not (r.state.generation or r.action.status.plugin_phase):
+        if r.state.generation or r.action.status.plugin_phase:
+            return workload
+        if self._review is not None:
             findings = review_template(spec.task_template, self._review)
             if refusals := ". ".join(each.refusal for each in findings if each.refused):
                 return _reject(r, "InvalidSpec", refusals)
             r.events = tuple(Reason(each.warning, r.now, warning=True) for each in findings)
+        if warning := unknown_fields.warning_for(r.action):
+            r.events += (Reason(warning, r.now, warning=True),)
         return workload
 
     async def _check_cache(self, r: _Reconcile, workload: Workload, step: Step) -> Decision | None:

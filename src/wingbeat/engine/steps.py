@@ -17,6 +17,7 @@ class Step(enum.Enum):
     SETTLE = FINALIZE  # its released name
     ABORT = "abort"
     REJECT = "reject"
+    RECOVERED = "recovered"
     CONDITION = "condition"
     ADD_FINALIZER = "add finalizer"
     WAIT = "wait"
@@ -28,11 +29,13 @@ class Step(enum.Enum):
 def next_step(
     action: TaskAction, state: EngineState, facts: TaskFacts, *, problem: str, now: dt.datetime, catalog: bool
 ) -> Step:
-    """The order of the reconcile: deletion, end, validation, finalizer, back-off, suspension, cache, plugin."""
+    """In this order: deletion, end, recovery, validation, finalizer, back-off, suspension, cache, plugin."""
     if action.deleting:
         return Step.ABORT
     if action.terminal:
         return Step.FINALIZE
+    if action.spec.recovered_from is not None and state.plugin is None:  # An earlier release may have launched it.
+        return Step.RECOVERED
     if problem:
         return Step.REJECT
     if FINALIZER not in action.metadata.finalizers:

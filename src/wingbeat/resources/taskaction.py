@@ -87,6 +87,18 @@ class ObjectMeta(_Resource, kw_only=True):
     owner_references: list[OwnerReference] = []
 
 
+class RecoveredFrom(_Resource, kw_only=True):
+    """The result of an earlier run that Flyte's control plane has taken for an action."""
+
+    source_run_name: str = ""
+    output_uri: str = ""
+    """The full path of an `outputs.pb`; empty if there are no outputs."""
+    attempts: int = 0
+    cache_status: int = 0
+    output: bytes = b""
+    """A condition's answer, as a serialized literal."""
+
+
 class TaskActionSpec(_Resource, kw_only=True):
     run_name: str = ""
     project: str = ""
@@ -109,6 +121,8 @@ class TaskActionSpec(_Resource, kw_only=True):
     env_vars: dict[str, str] = {}
     interruptible: bool | None = None
     group: str = ""
+    recovered_from: RecoveredFrom | None = None
+    """With it, the action ends at once, and nothing runs."""
 
 
 class Condition(_Resource, kw_only=True):

@@ -100,6 +100,20 @@ spec:
                   type: "string"
                   minLength: 1
                   maxLength: 63
+                recoveredFrom:
+                  type: "object"
+                  properties:
+                    attempts:
+                      type: "integer"
+                    cacheStatus:
+                      type: "integer"
+                    output:
+                      type: "string"
+                      format: "byte"
+                    outputUri:
+                      type: "string"
+                    sourceRunName:
+                      type: "string"
                 runName:
                   type: "string"
                   minLength: 1

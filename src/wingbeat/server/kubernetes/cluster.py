@@ -48,6 +48,7 @@ from wingbeat.server.kubernetes.podlogs import PODS, log_context
 from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces
 from wingbeat.server.kubernetes.projects.routing import Routed, Router
 from wingbeat.server.kubernetes.projects.secrets import ProjectSecrets
+from wingbeat.server.kubernetes.schema_check import warn_of_unknown_fields
 from wingbeat.server.web.health import Check
 from wingbeat.server.wiring import storage_variables
 from wingbeat.storage import Storage
@@ -349,6 +350,8 @@ class ClusterEngine:
                 if error.status == 404:
                     raise NotInstalled("the TaskAction CRD is not installed in this cluster") from error
                 raise NotInstalled(f"{needed.plural} cannot be read: {error}") from error
+            if needed is TASKACTIONS:
+                await warn_of_unknown_fields(self._client)
 
     async def _work(self, stop: asyncio.Event, election: Election | None) -> None:
         supervisor = self._supervisor

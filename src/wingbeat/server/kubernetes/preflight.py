@@ -24,6 +24,7 @@ from wingbeat.plugins.pod.plugin import TASK_TYPES
 from wingbeat.plugins.pod.watch import PODS
 from wingbeat.resources import TaskAction, TaskActionSpec
 from wingbeat.resources.crd import VERSION, definition
+from wingbeat.resources.unknown_fields import REMEDY, described, unknown_in_schema
 from wingbeat.server.config import flyte
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.kubernetes.cluster import bucket_of
@@ -83,10 +84,13 @@ class Preflight:
         theirs = await find(self._client, DEFINITIONS.path(name=ours["metadata"]["name"]))
         if theirs is None:
             yield _NO_CRD
-        elif missing := sorted(_status_fields(ours) - _status_fields(theirs)):
+            return
+        if missing := sorted(_status_fields(ours) - _status_fields(theirs)):
             yield "FAIL", f"the TaskAction CRD lacks the status fields {', '.join(missing)}", "upgrade Flyte"
         else:
             yield "OK", "the TaskAction CRD has all status fields that Wingbeat writes", ""
+        if unknown := unknown_in_schema(_schema(theirs)):
+            yield "WARN", f"the TaskAction CRD has {described(unknown)}", REMEDY
 
     async def config(self) -> AsyncIterator[Result]:
         if path := self._settings.flyte_config:
@@ -209,9 +213,12 @@ def _template(action: Any) -> Any:
     )
 
 
+def _schema(crd: Any) -> Any:
+    return next((each["schema"]["openAPIV3Schema"] for each in crd["spec"]["versions"] if each["name"] == VERSION), {})
+
+
 def _status_fields(crd: Any) -> set[str]:
-    schemas = (each["schema"]["openAPIV3Schema"] for each in crd["spec"]["versions"] if each["name"] == VERSION)
-    return {name for each in schemas for name in each.get("properties", {}).get("status", {}).get("properties", ())}
+    return set(_schema(crd).get("properties", {}).get("status", {}).get("properties", ()))
 
 
 def _differences(theirs: Any, ours: Any) -> Iterator[str]:

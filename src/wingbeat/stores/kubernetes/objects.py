@@ -25,6 +25,7 @@ from wingbeat.resources.taskaction import (
     LABEL_PROJECT,
     LABEL_RUN,
 )
+from wingbeat.resources.unknown_fields import note_unknown_fields
 from wingbeat.stores.protocol import MetadataPatch, Selector
 from wingbeat.stores.selection import owner_uid_of
 
@@ -158,6 +159,7 @@ _decoder = msgspec.json.Decoder(TaskAction)
 def decode(data: bytes | msgspec.Raw) -> tuple[TaskAction, list[ActionEvent]]:
     """An object of the API server, and the events that its status carries."""
     action = _decoder.decode(data)
+    note_unknown_fields(action, data)
     text, events = without_events(action.status.state_json)
     if events:
         action.status.state_json = text
