@@ -177,7 +177,7 @@ async def test_a_task_that_nobody_does_fails_with_words_and_has_no_pod(boxes: Bo
     assert await boxes.pods() == []
 
 
-async def test_a_job_whose_result_the_storage_refuses_fails_with_the_answer(boxes: Boxes, monkeypatch) -> None:
+async def test_a_job_whose_result_the_storage_refuses_fails_with_the_answer(boxes, said, monkeypatch):
     async def refuses(uri, data):
         raise RequestRefused(f"{uri} is unavailable: AccessDenied")
 
@@ -186,6 +186,18 @@ async def test_a_job_whose_result_the_storage_refuses_fails_with_the_answer(boxe
     await hatch(boxes, 3)
     error = (await boxes.phase(ActionPhase.FAILED)).error
     assert error.code == "StorageRefused" and "AccessDenied" in error.message
+
+
+async def test_a_job_whose_log_the_storage_refuses_keeps_its_result(boxes, said, monkeypatch):
+    async def refuses(*_):
+        raise RequestRefused("the log is unavailable: AccessDenied")
+
+    put = boxes.storage.put
+    monkeypatch.setattr(boxes.storage, "put", lambda uri, data: (refuses if "/logs/" in uri else put)(uri, data))
+    action = await hatch(boxes, 3)
+    await boxes.phase(ActionPhase.SUCCEEDED)
+    (attempt,) = await boxes.records.attempts(action.id)
+    assert any("AccessDenied" in reason.message for reason in attempt.reasons)
 
 
 async def test_a_job_that_ends_while_nothing_can_be_stored_is_not_done_again(boxes: Boxes, said: Path) -> None:

@@ -274,7 +274,10 @@ class ConnectorPlugin:
         self, context: TaskExecutionContext, connector: Connector, meta: bytes, resource: Any
     ) -> Transition:
         links = tuple(Reason(f"{link.name or 'log'}: {link.uri}", context.now) for link in resource.log_links)
-        logged = await self._keep_logs(context, connector, meta)
+        try:
+            logged = await self._keep_logs(context, connector, meta)
+        except RequestRefused as error:  # The result may still be accepted.
+            logged, links = False, (*links, Reason(f"its log was not stored: {error}", context.now, warning=True))
         if resource.phase == TaskExecution.SUCCEEDED:
             result = await self._succeeded(context, connector, resource)
         else:
