@@ -230,4 +230,4 @@ async def test_a_run_of_another_domain_is_refused_with_the_command_that_recovers
     spec.relation.related_to.domain = "production"
     with pytest.raises(ConnectError) as caught:
         await plane.create("second", run_spec=spec)
-    assert "--domain production first --recover" in caught.value.message
+    assert "flyte rerun first --recover --project default --domain production" in caught.value.message
