@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import httpx
 import msgspec
 import pytest
@@ -116,3 +118,28 @@ def test_a_request_is_counted_once(counter: int, revisions: set[int], total: int
     state.count_requests(100, frozenset({1, 2}))
     state.count_requests(counter, frozenset(revisions))
     assert state.requests == total
+
+
+@pytest.mark.parametrize("starts", [True, False])
+async def test_a_revision_without_traffic_answers_after_a_start_only_if_the_other_fails(house: House, starts) -> None:
+    hold, broken = house.root / "hold", house.root / "broken"
+    gate = f"import os, time\nwhile os.path.exists('{hold}'): time.sleep(0.01)\nassert not os.path.exists('{broken}')\n"
+    first = revision(source=gate + SERVE)
+    second = revision(2, shares=(Share(revision=1, percent=100),), others=(first,))
+    async with house.open() as backend:
+        await backend.apply(first)
+        await house.ready()
+        await backend.apply(second)
+        await house.ready(2)
+        await backend.stop(HELLO)
+        await house.seen(lambda seen: not seen.replicas)
+        hold.touch()
+        await backend.apply(second)
+        await house.seen(lambda seen: [each.revision for each in seen.replicas if each.state == "active"] == [2])
+        await asyncio.sleep(0.3)  # for the reconcile that follows
+        assert not house.plane.endpoints[HELLO, 2]
+        if not starts:
+            broken.touch()
+        hold.unlink()
+        await until(lambda: house.plane.endpoints[HELLO, 1] and house.plane.endpoints[HELLO, 2])
+        assert (house.plane.endpoints[HELLO, 1] != house.plane.endpoints[HELLO, 2]) == starts

@@ -35,6 +35,8 @@ from wingbeat.supervisor import supervise
 
 SAMPLE_SECONDS, TICK_SECONDS = 1.0, 2.0
 """Between two samples of the load, and between two decisions about it (Knative's)."""
+ADMISSION_SECONDS = 10.0
+"""A replica that has not been launched after this long no longer counts as about to be ready."""
 STEADY_SECONDS = 60.0
 """A replica that has been up for so long clears what happened before."""
 STOP_DRAIN = 30.0
@@ -433,6 +435,8 @@ class Supervisor:
         draining = [x for x in draining if x.revision.h2c == revision.h2c]  # A route has one protocol.
         await self._sessions.update(draining if revision.sticky and not state.stopped else [])
         main = ports.pop(revision.number)
+        if not self._endpoints.get(revision.number) and self._traffic_is_starting(revision, ports):
+            main = []
         await self._set_endpoints(revision.number, main)
         waiting = {number for number in tagged(revision.number, state.wanted) if not ports.get(number)}
         self._down = {number for number in waiting if main or self._backoff.of(number)}
@@ -450,6 +454,17 @@ class Supervisor:
             await self._set_endpoints(number, theirs)
         for replica in cordoned:
             replica.unrouted()
+
+    def _traffic_is_starting(self, main: Revision, ports: dict[int, list[Endpoint]]) -> bool:
+        """Whether all traffic belongs to other revisions, and one of them is about to be ready. On a start from zero,
+        `main` must not answer for it only because it was ready first."""
+        shares = parts(main.number, self.state.wanted)
+        awaited = {number for number, percent in shares.items() if percent and not ports.get(number)}
+        return sum(shares.values()) == 100 and any(
+            replica.state is ReplicaState.DEPLOYING or time.time() - replica.instance.born < ADMISSION_SECONDS
+            for replica in self._replicas.values()
+            if replica.revision.number in awaited and not self._backoff.of(replica.revision.number)
+        )
 
     async def _lead(self) -> None:
         """Have requests go where the state says. Whoever stops or starts the app may rely on it from then on."""
