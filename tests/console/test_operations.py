@@ -45,7 +45,7 @@ def test_filters_stay_in_the_url_and_runs_abort_in_bulk(page, shop):
     page.goto(f"{PROJECT}/runs?show=paused")
     expect(rows).to_contain_text([re.compile("Needs a signal.*release-candidate.*waiting for a signal")])
     page.get_by_label("Domain").select_option("staging")
-    expect(page.locator("pre")).to_contain_text(" run -p default -d staging hello.py")
+    expect(page.locator("pre")).to_contain_text(" run -p default -d staging --data-dir .. hello.py")
 
 
 def test_a_typo_in_the_project_or_domain_is_reported(page):
