@@ -162,3 +162,22 @@ async def test_a_spare_worker_serves_the_next_comparison_and_an_unused_one_ends(
     for process in (first, spare):
         process.stdin.close()  # As when the server dies
         assert await process.communicate() == (b"", b"") and process.returncode == 0
+
+
+def test_a_loop_can_close_while_a_spare_worker_starts(monkeypatch):
+    monkeypatch.setattr(spare_workers, "DELAY_SECONDS", 0)
+    monkeypatch.setattr(spare_workers, "START_SECONDS", 0.2)
+    keepers = []
+
+    async def main():
+        starting = asyncio.Event()
+
+        async def start():
+            starting.set()
+            return await asyncio.create_subprocess_exec("true", stdin=asyncio.subprocess.PIPE)
+
+        keepers.append(asyncio.create_task(spare_workers.SpareWorkers(start)._keep_one()))
+        await starting.wait()
+
+    asyncio.run(main())
+    assert keepers[0].done()

@@ -12,6 +12,8 @@ SPARES = 3
 DELAY_SECONDS = 0.5
 """Until a worker is replaced, so that its start does not compete with the run that has just needed one."""
 KEPT_SECONDS = 600.0
+START_SECONDS = 5.0
+"""A loop that closes during a start also cancels asyncio's connection of the pipes, and then waits for them forever."""
 
 
 class SpareWorkers:
@@ -41,7 +43,8 @@ class SpareWorkers:
     async def _keep_one(self) -> None:
         await asyncio.sleep(DELAY_SECONDS)
         try:
-            process = await self._start()
+            async with asyncio.timeout(START_SECONDS):
+                process = await self._start()
         except OSError:  # `take` tries again, and reports it.
             return
         keeper = asyncio.current_task()
