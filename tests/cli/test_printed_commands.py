@@ -1,7 +1,7 @@
 """Runs each command that Wingbeat can suggest, as a shell would split it.
 
 The server has --auth and a data folder of its own. The project and domain are not its defaults, and the working folder
-has no configuration. A new form of command fails a test here until it is listed in `RUN` or `PARSED_ONLY`.
+has no configuration. A new form of command fails a test here until one of the tables below lists it.
 """
 
 import contextlib
@@ -11,6 +11,8 @@ import re
 import shlex
 import shutil
 import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
@@ -94,21 +96,23 @@ FROM_REAL_MESSAGES = {
     # test_report_hosts.py takes this from the console's page.
     "wingbeat stop --keep-tasks --data-dir _",
 }
-PARSED_ONLY = {
-    # They start or stop a server in another way than those above.
-    "wingbeat stop --data-dir _": "data",
+STARTS = {
     "wingbeat up": "",
     "wingbeat up --apps-certificate local": "",
     "wingbeat up --data-dir _": "data",
     "wingbeat up --detach": "",
-    "wingbeat up --detach --auth": "",
     "wingbeat up --host 127.0.0.1": "",
-    "wingbeat up --python _": "python",
+    "wingbeat up --python _": shlex.quote(sys.executable),
     "wingbeat up _ 127.0.0.1": "--host",
-    # The result depends on the machine.
-    "wingbeat doctor": "",
-    "wingbeat doctor --data-dir _": "data",
-    "wingbeat doctor --data-dir _ --storage _": "data s3://bucket",
+    "wingbeat up --detach --auth": "",
+}
+AFTER_A_START = {
+    "wingbeat doctor": ("", "ready at"),
+    "wingbeat doctor --data-dir _": ("data", "ready at"),
+    "wingbeat doctor --data-dir _ --storage _": ("data data/storage", "ready at"),
+    "wingbeat stop --data-dir _": ("data", "Stopped"),
+}
+PARSED_ONLY = {
     # They are for Kubernetes.
     "wingbeat projects manifests _ --namespace _ --values FILE": f"birds wingbeat {shlex.quote(__file__)}",
     "wingbeat run --endpoint _ hello.py main": "http://wingbeat:8090",
@@ -276,7 +280,7 @@ def help_forms() -> set[str]:
 
 
 def test_every_command_is_listed_here():
-    assert composed() - help_forms() == {*RUN, *FROM_REAL_MESSAGES, *PARSED_ONLY}
+    assert composed() - help_forms() == {*RUN, *FROM_REAL_MESSAGES, *STARTS, *AFTER_A_START, *PARSED_ONLY}
     assert set(advice.ALL) == {*ADVICE, *PARSED_ADVICE}
 
 
@@ -415,5 +419,27 @@ def test_a_new_users_commands_work_beside_the_projects_own_configuration(tmp_pat
         issued = desk.wingbeat("users", "add", "bob").out
         activate, listing = (line.strip() for line in issued.splitlines()[-2:])
         desk.run("bash", "-ec", f"{activate}; {listing}")
+    finally:
+        desk.stop()
+
+
+def test_each_suggested_start_serves(tmp_path, starts_processes):
+    desk = Desk(tmp_path)
+    desk.data = desk.programs / "data"
+    desk.env |= {"WINGBEAT_PORT": str(desk.port), "WINGBEAT_APPS_PORT": str(desk.port + 1)}
+    desk.env["WINGBEAT_DATA_DIR"] = str(desk.data)
+    try:
+        for form, values in STARTS.items():
+            desk.stop()
+            server = subprocess.Popen(filled(form.split(), values), env=desk.env, cwd=desk.programs)
+            try:
+                until(lambda: desk.run("wingbeat", "status", check=False).code == 0, 120, form)
+            finally:
+                if "--detach" not in form:
+                    server.terminate()
+                assert server.wait(120) == 0, form
+        for form, (values, expected) in AFTER_A_START.items():
+            # The exit code of `doctor` depends on the machine.
+            assert expected in desk.run(*filled(form.split(), values), check=False).text, form
     finally:
         desk.stop()
