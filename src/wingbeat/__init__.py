@@ -6,4 +6,4 @@ from wingbeat._aliases import Importer
 
 __version__ = "0.5.0.dev0"
 
-sys.meta_path.append(Importer())
+sys.meta_path.insert(0, Importer())

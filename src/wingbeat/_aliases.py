@@ -1,6 +1,15 @@
 """Released import paths of moved and renamed modules and names. An old path gives the same object as the new one.
 
-This is the only way into `wingbeat._legacy`, which is imported when one of its names is first used.
+Live modules know nothing of this. `Importer` loads the modules that the tables below name, and then adds what
+released programs expect:
+
+| Table | Use it when you |
+|---|---|
+| `ALIASES` | move or rename a module |
+| `NAMES` | move a module's name, also to `_legacy`, which is then imported at the name's first use |
+| `RENAMED` | rename a module's name |
+| `MEMBERS` | keep a member of a live class only for released callers; see `_legacy/members` |
+| `RENAMED_METHODS` | have renamed a method. Add none: each call of such a method goes through a descriptor. |
 """
 
 from __future__ import annotations
@@ -9,6 +18,10 @@ import sys
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
+
+TYPE_CHECKING = False  # `typing` is slow to import.
+if TYPE_CHECKING:
+    from typing import Any
 
 _MOVES = (
     # from, to, modules
@@ -117,6 +130,7 @@ _NAME_MOVES = (
     ("engine.decide", "engine.cleanup", "abort_event"),
     ("engine.decide", "engine.steps", "Step next_step"),
     ("images.site", "_legacy.helpers", "too_large"),
+    ("machine", "_aliases", "forward_attributes"),
     ("machine", "_legacy.scheduling", "Turn Turns"),
     ("machine", "logs.files", "LogLine append_note follow_log log_files read_log remove_log tail_log write_output"),
     ("machine", "scheduling.budget", "Budget Queue size"),
@@ -208,6 +222,7 @@ _RENAMED_NAMES = {
     "control.data.bundles": "LOOK_SECONDS=INSPECT_SECONDS LOOK_BYTES=INSPECT_BYTES",
     "control.periodic": "Rounds=PeriodicTask",
     "control.workflow.taskactions": "ITS_TURN=WAITING_TO_BE_SCHEDULED",
+    "engine": "settled=finalized",
     "engine.caching": "PATIENCE=TIMEOUT_SECONDS",
     "engine.call_timeout": "Patience=CallTimeout OutOfPatience=CallTimedOut",
     "engine.coalescing": "Gathering=WriteCoalescer",
@@ -232,21 +247,72 @@ RENAMED = {f"wingbeat.{key}": dict(x.split("=") for x in pairs.split()) for key,
 """By module, the present name for each of its former names."""
 
 
-class Importer:
-    """The finder and loader of the old paths. It does not subclass importlib.abc, which is slow to import."""
+_RENAMED_METHODS = {
+    # module: class old=new
+    "apps.local.envoy.meter": "Meter look=poll",
+    "control.artifacts.publisher": "Publisher look=reconcile",
+    "engine.conditions": "Conditions look=reconcile",
+    "engine.controller": "Controller wake=requeue",
+    "machine.forkserver.supervisor": "Supervisor patience=select_timeout",
+    "plugins.pod.watch": "PodWatch wake=requeue",
+    "scheduling.slots": "ConcurrencySlots limits=is_limited leave=release saw=on_watch_event came=grant",
+}
+RENAMED_METHODS = {f"wingbeat.{key}": value.split() for key, value in _RENAMED_METHODS.items()}
 
-    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        return ModuleSpec(name, self) if name in ALIASES else None  # type: ignore[arg-type]
+_MEMBERS = {
+    # module: the module of `_legacy.members` that adds to its classes
+    "scheduling.slots": "slots",
+}
+MEMBERS = {f"wingbeat.{key}": f"wingbeat._legacy.members.{value}" for key, value in _MEMBERS.items()}
+
+FORWARDING = {old.rpartition(".")[0] for old in ALIASES} | NAMES.keys() | RENAMED.keys()
+"""The modules and packages that have former names."""
+
+
+class Importer:
+    """The finder of old paths, and of the live modules that get released names.
+
+    It must come before Python's path finder. It does not subclass importlib.abc, which is slow to import."""
+
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        if name in ALIASES:
+            return ModuleSpec(name, self)  # type: ignore[arg-type]
+        if name not in FORWARDING and name not in MEMBERS and name not in RENAMED_METHODS:
+            return None
+        for finder in sys.meta_path:
+            if not isinstance(finder, Importer) and (spec := finder.find_spec(name, path, target)):
+                spec.loader = _AdaptingLoader(spec.loader)  # type: ignore[assignment]
+                return spec
+        return None
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        new = ALIASES[module.__name__]
-        sys.modules[module.__name__] = import_module(new)
-        # Modules of `wingbeat.sdk` and `machine.system` run without Wingbeat, and cannot make this call themselves.
-        if new in NAMES or new in RENAMED:
-            forward_attributes(new)
+        sys.modules[module.__name__] = import_module(ALIASES[module.__name__])
+
+
+class _AdaptingLoader:
+    """Loads a live module with its own loader, and then adds the released names. The module keeps its own loader."""
+
+    def __init__(self, loader: Any) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: Any) -> None:
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        name = module.__name__
+        if name in FORWARDING:
+            forward_attributes(name)
+        if name in MEMBERS:
+            import_module(MEMBERS[name])
+        if name in RENAMED_METHODS:
+            cls, *pairs = RENAMED_METHODS[name]
+            link = import_module("wingbeat._legacy.renamed_methods").renamed_methods
+            link(**dict(pair.split("=") for pair in pairs))(getattr(module, cls))
 
 
 def _public(module: ModuleType) -> list[str]:
@@ -256,6 +322,7 @@ def _public(module: ModuleType) -> list[str]:
 def forward_attributes(package: str) -> None:
     """Make the former names of `package`, a package or a module, reachable as its attributes."""
     owner, moved, renamed = sys.modules[package], NAMES.get(package, {}), RENAMED.get(package, {})
+    own_getattr = vars(owner).get("__getattr__")
 
     def sources() -> dict[str, str]:
         return dict.fromkeys(_public(import_module(moved["*"])), moved["*"]) if "*" in moved else moved
@@ -264,11 +331,14 @@ def forward_attributes(package: str) -> None:
         if f"{package}.{name}" in ALIASES:
             return import_module(f"{package}.{name}")
         if name == "__all__" and (moved or renamed):  # for `from package import *`
-            return [*_public(owner), *sources(), *renamed]
+            present = own_getattr(name) if own_getattr else _public(owner)
+            return [*present, *sources(), *renamed]
         if name in renamed:
             return getattr(owner, renamed[name])
         if not name.startswith("_") and (source := sources().get(name)):
             return getattr(import_module(source), name)
+        if own_getattr:
+            return own_getattr(name)
         raise AttributeError(f"module {package!r} has no attribute {name!r}")
 
     vars(owner)["__getattr__"] = attribute

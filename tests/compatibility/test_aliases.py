@@ -1,14 +1,16 @@
 """Released names are forwarded on first use, and the code behind them stays out of Wingbeat's own processes."""
 
+import importlib.resources
 import os
 import subprocess
 import sys
 from importlib import import_module
+from importlib.machinery import SourceFileLoader
 
 import pytest
 from tests.compatibility.surface import SOURCE
 
-from wingbeat._aliases import ALIASES, NAMES, RENAMED
+from wingbeat._aliases import ALIASES, MEMBERS, NAMES, RENAMED
 
 OLD_PATHS = {new: old for old, new in ALIASES.items()}
 
@@ -49,12 +51,19 @@ def test_the_zygote_module_has_the_names_of_the_forkserver():
 
 
 @pytest.mark.usefixtures("starts_processes")
-def test_importing_every_live_module_imports_no_legacy_code():
+def test_importing_every_live_module_imports_of_the_legacy_code_only_members_of_classes():
     paths = (path.relative_to(SOURCE.parent).with_suffix("") for path in SOURCE.rglob("*.py"))
     live = [path for path in paths if not {"_legacy", "__main__", "startup"} & set(path.parts)]
     program = "import sys\n" + "".join(f"import {'.'.join(path.parts).removesuffix('.__init__')}\n" for path in live)
     assert len(live) > 500
-    assert python("-c", program + "print([name for name in sys.modules if 'wingbeat._legacy' in name])") == "[]"
+    imported = python("-c", program + "print(*[name for name in sys.modules if 'wingbeat._legacy.' in name])")
+    assert set(imported.split()) == {"wingbeat._legacy.members", "wingbeat._legacy.renamed_methods", *MEMBERS.values()}
+
+
+def test_a_module_with_former_names_keeps_its_own_loader():
+    module = import_module("wingbeat.engine")
+    assert type(module.__loader__) is type(module.__spec__.loader) is SourceFileLoader
+    assert importlib.resources.files(module).joinpath("controller.py").is_file()
 
 
 @pytest.mark.usefixtures("starts_processes")

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from wingbeat._renamed_methods import renamed_methods
+from wingbeat._legacy.renamed_methods import renamed_methods
 from wingbeat.apps.local.envoy.meter import Meter
 from wingbeat.control.artifacts.publisher import Publisher
 from wingbeat.engine import Controller

@@ -39,7 +39,7 @@ class Limits:
         (children.discard if new is None or new.terminal else children.add)(action.id)
         if was_blocked != bool(children):
             # The parent's watch may be served by another replica or control plane, so go by its unfinished children.
-            self._slots.set_waiting(parent, not was_blocked)
+            self._budget.waits.mark(parent, not was_blocked)
             self._admit()
         if not children:
             del self._children[parent]

@@ -6,6 +6,8 @@ all who have one (`resume`), and only then gives new ones.
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
 from wingbeat.execution import TaskExecutionContext
@@ -32,7 +34,7 @@ class InTurn:
         which a crash may leave without a state."""
         # Whoever looks at this one from outside sees no `migrate` of the plugin's.
         self._plugin = Current(plugin)
-        self._turns = turns
+        self._turns: Any = turns  # It has the released methods, which `_legacy.members` adds.
         self._noted = noted
         self.id = plugin.id
         self.state_version = plugin.state_version

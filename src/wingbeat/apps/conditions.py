@@ -10,7 +10,6 @@ import datetime as dt
 import msgspec
 from flyteidl2.app.app_definition_pb2 import Status
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Observation, ReplicaState, RevisionPhase, RevisionStatus
 from wingbeat.plugins.common.pulls import with_build_advice
 from wingbeat.sdk import advice
@@ -159,6 +158,3 @@ def extend(
         new = msgspec.structs.replace(new, at=max(at, last.at)) if last else new
         return [*history, new][-MAX_HISTORY:]
     return [*history[:-1], msgspec.structs.replace(new, at=last.at, actor=last.actor)]
-
-
-forward_attributes(__name__)

@@ -18,7 +18,6 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps import addresses, records, specs
 from wingbeat.apps.backend import AppBackend, AppId, BackendUnavailable, Observation, Revision
 from wingbeat.apps.conditions import OPEN, S, Told, extend, judge, last_served, still_crashes
@@ -351,6 +350,3 @@ class AppReconciler:
             served=served,
         )
         return record if conditions == record.conditions else msgspec.structs.replace(record, conditions=conditions)
-
-
-forward_attributes(__name__)

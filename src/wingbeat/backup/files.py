@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from fnmatch import fnmatchcase
 
-from wingbeat._aliases import forward_attributes
-
 STAGING = ".restoring"
 _EXCLUDED = (
     *("caches", "reserve"),
@@ -26,6 +24,3 @@ def is_excluded(name: str) -> bool:
     """`name` is relative to the data folder."""
     matches = (fnmatchcase(name, pattern) or name.startswith(pattern + "/") for pattern in _EXCLUDED)
     return any(matches) and not fnmatchcase(name, _INCLUDED)
-
-
-forward_attributes(__name__)

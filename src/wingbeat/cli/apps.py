@@ -11,7 +11,6 @@ from typing import Any
 
 import click
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.cli.app_logs import parse_since, print_logs
 from wingbeat.cli.app_statistics import statistics_text
 from wingbeat.cli.app_wait import Wait, deployment_result, is_changing, status_text
@@ -391,6 +390,3 @@ def remove(server: Server, name: str, app: str) -> None:
 
 def _scope(server: Server, app: str) -> str:
     return full_name(server.identity(app)) if app else "every app"
-
-
-forward_attributes(__name__)

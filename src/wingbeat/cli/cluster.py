@@ -10,7 +10,6 @@ from typing import Any, TypeVar
 
 import click
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, explained
 from wingbeat.cli.options import Decorator, settings_of
 from wingbeat.installation import extra_command
@@ -92,6 +91,3 @@ def with_client(settings: Settings, work: Callable[[Any], Awaitable[T]]) -> T:
         raise CliError(str(error), "kubectl get --raw /readyz") from error
     except ApiError as error:
         raise CliError(str(error), "kubectl auth can-i --list") from error
-
-
-forward_attributes(__name__)

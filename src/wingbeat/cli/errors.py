@@ -10,7 +10,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.cli.retrying import up_with
 from wingbeat.cli.terminal import echo, style
 from wingbeat.sdk.commands import command as command
@@ -153,6 +152,3 @@ def other_folder(data_dir: Path) -> Path:
     """A data folder to suggest where this one does not do."""
     home = Path.home() / ".local" / "share" / "wingbeat"
     return home if home != data_dir else Path(f"/var/tmp/wingbeat-{Path.home().name}")
-
-
-forward_attributes(__name__)

@@ -12,7 +12,6 @@ from urllib.parse import quote, urlencode
 import click
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.cli.errors import CliError
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Connection, Run, run_options
@@ -104,6 +103,3 @@ def _text(story: Story, paragraphs: Sequence[Sequence[str]] = ()) -> str:
         rows += [f"  {row}" for row in story.children[1:]]
     rows += [row for paragraph in paragraphs if paragraph for row in ("", *paragraph)]
     return "\n".join([*rows, "", f"{style('Next:', bold=True)} {story.next}"])
-
-
-forward_attributes(__name__)

@@ -1,6 +1,5 @@
 """The control plane: Flyte's RPC services, which the SDK, the CLI and running tasks call."""
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.images import Builder
 from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.control.pruning.retention import Policy as RetentionPolicy
@@ -11,8 +10,6 @@ from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.secrets import KeyUnusable, SecretKeeper, Vault
 from wingbeat.control.workflow.dataproxy import Links
 from wingbeat.logs import LogLine, LogSource
-
-forward_attributes(__name__)
 
 __all__ = [
     "Builder",

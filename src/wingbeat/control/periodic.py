@@ -7,7 +7,6 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.storage import StorageUnavailable
 from wingbeat.stores import Unavailable
@@ -59,6 +58,3 @@ class PeriodicTask:
                 # Not `wait_for`: in Python 3.11 it misses that it is cancelled in the moment in which it is woken.
                 async with asyncio.timeout(min(wait, LONGEST)):
                     await self._wake.wait()
-
-
-forward_attributes(__name__)

@@ -22,7 +22,6 @@ from typing import Any
 import msgspec
 import psycopg
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.database.connecting import POOLER, Primary, check_pooler, connect, limit_writer
 from wingbeat.database.group import RECONNECTED, RESYNC, GroupDatabase, Session
 from wingbeat.database.migrate import load, migrate
@@ -374,6 +373,3 @@ def _prepare(url: str, folder: Path) -> None:
 def _without_password(url: str) -> str:
     """Also without the query, where libpq accepts `password`, `sslpassword` and other secrets."""
     return masked(url).replace(":***@", "@", 1).partition("?")[0]
-
-
-forward_attributes(__name__)

@@ -9,8 +9,6 @@ from wingbeat.engine.draft import Decision
 from wingbeat.engine.facts import TaskFacts, parse_template, task_facts
 from wingbeat.engine.state import EngineState, read_state
 
-settled = finalized  # its released name
-
 __all__ = [
     "Catalog",
     "CatalogAnswer",

@@ -17,7 +17,6 @@ from typing import Protocol, TypeVar
 import msgspec
 import structlog
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import InvalidTemplate, TaskFacts, task_facts
 from wingbeat.engine.state import EngineState
@@ -267,6 +266,3 @@ def _wait_for_storage(action: TaskAction, answer: CatalogAnswer) -> Transition:
 
 def _waits(reason: str) -> Transition:
     return Transition(phase=PluginPhase.WAITING_FOR_CACHE, reason=reason, check_after=HEARTBEAT)
-
-
-forward_attributes(__name__)

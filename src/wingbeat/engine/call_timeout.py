@@ -6,8 +6,6 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from wingbeat._aliases import forward_attributes
-
 T = TypeVar("T")
 
 
@@ -54,6 +52,3 @@ class CallTimeout:
             if task not in self._over:
                 self._over.add(task)
                 task.cancel()
-
-
-forward_attributes(__name__)

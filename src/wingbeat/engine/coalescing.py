@@ -11,7 +11,6 @@ from collections.abc import Callable
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.engine.draft import Decision
 from wingbeat.resources import ActionId, ObjectMeta, TaskAction
 
@@ -69,6 +68,3 @@ class WriteCoalescer:
     def _of(self, action: TaskAction) -> _Kept | None:
         kept = self._kept.get(action.id)
         return kept if kept is not None and kept.metadata is action.metadata else None
-
-
-forward_attributes(__name__)

@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Sequence
 import structlog
 from prometheus_client import Counter, Histogram
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionId, RunId, TaskAction
 from wingbeat.stores import Conflict, Informer, NotFound, Store, Unavailable
 from wingbeat.stores.selection import finalized as is_labelled
@@ -157,6 +156,3 @@ class Collector:
                 for id in chosen[first : first + self._page]:
                     group.create_task(delete(id))
         return len(chosen)
-
-
-forward_attributes(__name__)

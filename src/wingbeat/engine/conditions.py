@@ -16,7 +16,6 @@ import structlog
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction
 from google.protobuf.message import DecodeError
 
-from wingbeat._renamed_methods import renamed_methods
 from wingbeat.engine.decide import decide_invalid
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.state import EngineState
@@ -90,7 +89,6 @@ def decide_announced(action: TaskAction, state: EngineState, error: str, *, url:
     return draft.finish(wake_at=wake_at, again=wake_at is None)
 
 
-@renamed_methods(look="reconcile")
 class Conditions:
     """Looks at condition actions for the controller, and carries out the calls of their webhooks beside it."""
 
@@ -130,8 +128,6 @@ class Conditions:
             call.add_done_callback(lambda _: self._requeue(action.id))
             self._calls[action.id] = call
         return decision
-
-    look = reconcile  # its released name
 
     async def _call(self, announce: Announce, action: TaskAction, spec: Any) -> str:
         try:

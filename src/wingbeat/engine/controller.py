@@ -17,8 +17,6 @@ from typing import Any
 import msgspec
 import structlog
 
-from wingbeat._aliases import forward_attributes
-from wingbeat._renamed_methods import renamed_methods
 from wingbeat.engine import checkpoints, incomplete
 from wingbeat.engine.admission import Admission, Backend
 from wingbeat.engine.caching import Caching, Catalog, can_give_up_reservation, decide_give_up_reservation
@@ -75,7 +73,6 @@ class _Reconcile(msgspec.Struct):
     """To be recorded with the next transition."""
 
 
-@renamed_methods(wake="requeue")
 class Controller:
     """Reconciles every action of a store until it is stopped."""
 
@@ -464,8 +461,6 @@ class Controller:
         """Requeue an action."""
         self._queue.add(id)
 
-    wake = requeue  # its released name
-
     def set_pauses(self, pauses: Iterable[Pause]) -> None:
         """Replace the set of pauses. It may be called at any time, also before `start`."""
         for id in self._admission.set_pauses(pauses, self._tracker.tasks):
@@ -492,6 +487,3 @@ class Controller:
 
 def _reject(r: _Reconcile, code: str, message: str) -> Decision:
     return decide_invalid(r.action, r.state, code, message, r.now)
-
-
-forward_attributes(__name__)

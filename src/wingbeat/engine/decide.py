@@ -12,7 +12,6 @@ import zlib
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.engine.caching import CatalogAnswer
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import TaskFacts
@@ -495,6 +494,3 @@ def _timed_out(
     draft.status.error_state = ErrorState(code=error.code, kind=error.kind, message=error.message)
     draft.event(ActionPhase.TIMED_OUT, error=error, reasons=transition.reasons)
     return draft.finish(wait_reason="", abort=True, finalize=True)
-
-
-forward_attributes(__name__)

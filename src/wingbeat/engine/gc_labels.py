@@ -13,7 +13,6 @@ from itertools import islice
 
 import structlog
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.engine.collector import completed_time
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.resources.taskaction import LABEL_COMPLETED_TIME, LABEL_TERMINATION_STATUS
@@ -74,6 +73,3 @@ class GcLabeler:
                 self._written(action)
             for id in some:
                 self._failed(id, False)
-
-
-forward_attributes(__name__)

@@ -8,7 +8,6 @@ from stat import S_ISDIR
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.images.failures import BadSpec
 from wingbeat.images.limits import Limits, size_text
 from wingbeat.sdk.walker import statuses
@@ -80,6 +79,3 @@ def disk_size(folder: Path, *, shared: bool) -> int:
     """Bytes on the disk of all files below; with `shared` those too that have other names elsewhere (hard links)."""
     found = (info for _, info in statuses(folder.resolve(), lambda path, error: None))
     return sum(info.st_blocks * 512 for info in found if not S_ISDIR(info.st_mode) and (shared or info.st_nlink == 1))
-
-
-forward_attributes(__name__)

@@ -6,8 +6,6 @@ Its names are imported on first use, because commands need only `system.host` an
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from wingbeat._aliases import forward_attributes
-
 if TYPE_CHECKING:
     from wingbeat.machine import zygote as zygote
     from wingbeat.machine.budget import BudgetSettings as BudgetSettings
@@ -45,9 +43,6 @@ _SOURCES = {
 }
 _SUBMODULES = ("budget", "forkserver", "launch", "local", "pool", "protocol", "sandbox", "system", "zygote")
 
-forward_attributes(__name__)
-_former_name = globals()["__getattr__"]
-
 
 def _attribute(name: str) -> object:
     if name in _SOURCES:
@@ -55,8 +50,8 @@ def _attribute(name: str) -> object:
     if name in _SUBMODULES:
         return import_module(f".{name}", __name__)
     if name == "__all__":
-        return [*_SOURCES, *_SUBMODULES, *_former_name(name)]
-    return _former_name(name)
+        return [*_SOURCES, *_SUBMODULES]
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 def __dir__() -> list[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.machine.system import cgroups, gpus
 from wingbeat.scheduling.budget import Capacity
 
@@ -30,6 +29,3 @@ def _slurm(name: str) -> int:
     """A figure of the job's allocation, or 0. Not every site enforces allocations with cgroups."""
     value = os.environ.get(f"SLURM_{name}", "")
     return int(value) if value.isdecimal() else 0
-
-
-forward_attributes(__name__)

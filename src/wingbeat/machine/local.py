@@ -14,7 +14,6 @@ from weakref import WeakValueDictionary
 import msgspec
 import structlog
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.machine.budget import BudgetSettings
 from wingbeat.machine.launch import variables
 from wingbeat.machine.launch.admission import Admitter, claim_of
@@ -423,6 +422,3 @@ class LocalMachine:
 
     def _lock(self, token: str) -> asyncio.Lock:
         return self._locks.setdefault(token, asyncio.Lock())
-
-
-forward_attributes(__name__)

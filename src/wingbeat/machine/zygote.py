@@ -46,7 +46,3 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
-elif __name__ == "wingbeat.machine.zygote":  # multiprocessing imports this file too, as __mp_main__
-    from wingbeat._aliases import forward_attributes
-
-    forward_attributes(__name__)

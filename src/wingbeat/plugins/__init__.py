@@ -1,9 +1,6 @@
 """Plugins run the attempts of actions. This package has the protocol, and a subpackage for each built-in plugin."""
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.plugins.protocol import UNCHARGED, PermanentPluginError, Plugin, Transition
 from wingbeat.plugins.registry import PluginRegistry
 
 __all__ = ["UNCHARGED", "InTurn", "PermanentPluginError", "Plugin", "PluginRegistry", "Transition"]
-
-forward_attributes(__name__)

@@ -13,7 +13,6 @@ from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins.protocol import Plugin, Transition
 from wingbeat.resources import PluginPhase
@@ -91,6 +90,3 @@ class Current:
 
     async def finalize(self, context: TaskExecutionContext) -> None:
         await self.plugin.finalize(self._seen(context))
-
-
-forward_attributes(__name__)

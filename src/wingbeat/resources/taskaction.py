@@ -12,7 +12,6 @@ from functools import cached_property
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.resources.ids import ActionId, normalize_org
 
 API_VERSION = "flyte.org/v1"
@@ -243,6 +242,3 @@ def decode(data: bytes | str) -> TaskAction:
 def copy(action: TaskAction) -> TaskAction:
     """A deep copy that may be changed freely."""
     return _decoder.decode(_encoder.encode(action))
-
-
-forward_attributes(__name__)

@@ -10,7 +10,6 @@ from collections.abc import Callable, Hashable
 
 import msgspec
 
-from wingbeat._renamed_methods import renamed_methods
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.scheduling.budget import Budget, Claim
 from wingbeat.scheduling.reservations import Reservations
@@ -34,7 +33,6 @@ class SlotRequest(msgspec.Struct, frozen=True, kw_only=True):
     lasting: tuple[Hashable, ...] = ()
 
 
-@renamed_methods(limits="is_limited", leave="release", saw="on_watch_event", came="grant")
 class ConcurrencySlots:
     """Keeps at most one claim for each action in a budget, and requeues the action when that is admitted."""
 
@@ -199,15 +197,3 @@ class ConcurrencySlots:
                 self._requeue(self._actions[token])
         else:
             self.budget.remove(token)
-
-    # Released names, reachable as `Machine.turns`.
-    leave, saw, came = release, on_watch_event, grant
-
-    def set_waiting(self, action: ActionId, waiting: bool) -> None:
-        self.budget.waits.mark(action, waiting)
-
-    def ask(self, turn: SlotRequest, *, had: bool = False) -> str:
-        return self.acquire(turn, held=had)
-
-    def limits(self, turn: SlotRequest) -> bool:
-        return self._is_limited(turn)

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control import Vault
 from wingbeat.control.rpc.errors import Missing
 from wingbeat.database import Database, get_record
@@ -90,6 +89,3 @@ def storage_variables(storage_uri: str, data_dir: Path) -> dict[str, str]:
     if (folder := folder_of(storage_uri)) is None:
         return access_variables(storage_uri, os.environ)
     return {STORAGE_VARIABLE: str(folder), LAUNCHES_VARIABLE: str(data_dir / "attempts")}
-
-
-forward_attributes(__name__)

@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.storage.access import access_variables, task_variables
 from wingbeat.storage.folder import FolderStorage
 from wingbeat.storage.frames import frames_for_clients, frames_for_tasks
@@ -22,7 +21,6 @@ from wingbeat.storage.signing import Signer
 COPYING_SCRIPT = Path(__file__).parent.with_name("sdk") / "adapter.py"
 """The file that patches the SDK in task processes, which load it by path."""
 
-forward_attributes(__name__)
 
 __all__ = [
     "COPYING_SCRIPT",

@@ -17,7 +17,6 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.sdk import staging
 from wingbeat.sdk.removal import remove_counting
 from wingbeat.sdk.trees import MOUNT_STAGING
@@ -415,6 +414,3 @@ def _problems(path: Path | str) -> Iterator[None]:
                 answer=os.strerror(error.errno),
             ) from error
         raise
-
-
-forward_attributes(__name__)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionId, ObjectMeta, TaskAction
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
 from wingbeat.stores.protocol import Selector
@@ -47,6 +46,3 @@ def matches(selector: Selector, action: TaskAction) -> bool:
         matches_labels(selector, action.metadata.labels)
         and matches_place(selector, action.id, action.spec.parent_action_name, owner_uid_of(action))
     )
-
-
-forward_attributes(__name__)

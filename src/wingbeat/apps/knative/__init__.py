@@ -1,5 +1,1 @@
 """Apps on Kubernetes, as Knative Services. Needs `wingbeat[kubernetes]`."""
-
-from wingbeat._aliases import forward_attributes
-
-forward_attributes(__name__)

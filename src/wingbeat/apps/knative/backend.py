@@ -15,7 +15,6 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import (
     AppId,
     BackendUnavailable,
@@ -474,6 +473,3 @@ def _without(revision: Revision, number: int) -> Revision:
 def _placeholder(revision: Revision) -> Revision:
     """For dry runs, under a name that no Service has."""
     return msgspec.structs.replace(revision, label=f"check-{revision.deployment_id}", number=1)
-
-
-forward_attributes(__name__)

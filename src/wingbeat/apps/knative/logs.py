@@ -8,7 +8,6 @@ import datetime as dt
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import ReplicaLogLine
 from wingbeat.apps.changes import Changes
 from wingbeat.apps.knative.observed_status import PROXY
@@ -89,6 +88,3 @@ class _ReplicaLog(Log):
                     if start is None or line.timestamp > start:
                         yield line
             await asyncio.sleep(AGAIN_SECONDS)
-
-
-forward_attributes(__name__)

@@ -14,7 +14,6 @@ from typing import Any
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Revision
 from wingbeat.apps.knative.template import AUTOSCALING, Json
 from wingbeat.kubernetes import Resource
@@ -281,6 +280,3 @@ def decode(data: bytes | msgspec.Raw) -> Object:
 
 def parse(data: bytes) -> Any:
     return msgspec.json.decode(data)
-
-
-forward_attributes(__name__)

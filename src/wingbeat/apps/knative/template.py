@@ -14,7 +14,6 @@ from typing import Any
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Revision
 from wingbeat.apps.mounts import private_mounts
 from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
@@ -289,6 +288,3 @@ def _secrets(app: AppId, secrets: Any, settings: TemplateSettings) -> tuple[dict
         LABEL_SECRETS: "true",
     }
     return labels, secret_annotations(secrets)
-
-
-forward_attributes(__name__)

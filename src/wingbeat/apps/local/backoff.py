@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local.endings import Ending
 
 TRIES = 3
@@ -80,6 +79,3 @@ class CrashLoopBackoff:
         """Seconds until something that is held back may start."""
         times = [x.again_at - now for x in self._of.values() if x.again_at > now and not x.given_up]
         return min(times, default=None)
-
-
-forward_attributes(__name__)

@@ -9,7 +9,6 @@ from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import ReplicaLogLine
 from wingbeat.logs import Log, LogLine
 from wingbeat.logs.files import BLOCK, remove_log, tail_log
@@ -75,6 +74,3 @@ async def follow(
     async with aclosing(follow_all(current, None if replica else partial(asyncio.sleep, POLL_SECONDS), tail)) as lines:
         async for each in lines:
             yield ReplicaLogLine.of(*each)
-
-
-forward_attributes(__name__)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import Observation, ReplicaState, RestartStatus, Revision, RevisionPhase, RevisionStatus
 from wingbeat.apps.backend import Replica as ObservedReplica
 from wingbeat.apps.local.backoff import CrashLoop, CrashLoopBackoff
@@ -117,6 +116,3 @@ def _but(revision: Revision, snapshot: Snapshot) -> str:
             f"{advice.APP_TRAFFIC(revision.app, app=revision.app.name)}"
         )
     return ""
-
-
-forward_attributes(__name__)

@@ -13,7 +13,6 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps import shutdown
 from wingbeat.apps.backend import ReplicaState, Revision, Timeouts
 from wingbeat.apps.local import ports, probes, startup
@@ -449,6 +448,3 @@ class Replica:
         woken = self._woken.is_set()
         self._woken.clear()
         return woken
-
-
-forward_attributes(__name__)

@@ -19,7 +19,6 @@ from flyteidl2.task.common_pb2 import Inputs
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 
-from wingbeat._renamed_methods import renamed_methods
 from wingbeat.control.artifacts import firings, specs, versions
 from wingbeat.control.artifacts.firings import Firing
 from wingbeat.control.data import blobs
@@ -48,7 +47,6 @@ RETRY_SECONDS = 10.0
 AT_ONCE = 100
 
 
-@renamed_methods(look="reconcile")
 class Publisher:
     def __init__(self, db: Database, storage: Storage, runs: Runs, user: str, ticks: Ticks | None = None) -> None:
         self._db = db
@@ -83,8 +81,6 @@ class Publisher:
         """Do all that is due; False when some of it has to be tried again."""
         published = await self.publish()
         return await self.fire() and published
-
-    look = reconcile  # its released name
 
     # - what tasks have produced -
 

@@ -10,7 +10,6 @@ from typing import Any
 from flyteidl2.artifact.artifact_pb2 import ArtifactPartitionSchema, PartitionSchemaMismatch
 from flyteidl2.core.artifact_id_pb2 import ArtifactKey, ArtifactVersionId, Granularity
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.database.times import to_micros
@@ -204,6 +203,3 @@ def time_of(spec: Any) -> int | None:
     if not spec.HasField("time_partition"):
         return None
     return to_micros(wire.from_timestamp(spec.time_partition.value.time_value))
-
-
-forward_attributes(__name__)

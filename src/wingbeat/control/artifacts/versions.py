@@ -14,7 +14,6 @@ from flyteidl2.artifact.artifact_pb2 import (
 )
 from flyteidl2.common.list_pb2 import Filter
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.artifacts import firings, specs
 from wingbeat.control.artifacts.specs import Name
 from wingbeat.control.rpc import listing, wire
@@ -224,6 +223,3 @@ def metadata_keys(c: Connection, place: tuple[str, ...], limit: int) -> list[str
         "AND substr(field, 1, ?) = ? ORDER BY field LIMIT ?"
     )
     return [field.removeprefix(METADATA) for (field,) in c.query(sql, (*place, len(METADATA), METADATA, limit))]
-
-
-forward_attributes(__name__)

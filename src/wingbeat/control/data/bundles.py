@@ -18,7 +18,6 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Any
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.blobs import bundle_uri
 from wingbeat.control.data.uploads import first_damaged
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
@@ -174,6 +173,3 @@ def _leads_out(member: tarfile.TarInfo) -> bool:
     if target.startswith("/") or ".." in parts[climbing:]:
         return True
     return posixpath.normpath(posixpath.join(posixpath.dirname(member.name), target)).split("/")[0] == ".."
-
-
-forward_attributes(__name__)

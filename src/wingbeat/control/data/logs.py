@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import TypeVar
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.logs import LogLine
 from wingbeat.resources import ActionRecord, CacheStatus
 
@@ -86,6 +85,3 @@ async def in_batches(lines: AsyncIterator[T], silence: float) -> AsyncGenerator[
     finally:
         pumping.cancel()
         await asyncio.gather(pumping, return_exceptions=True)
-
-
-forward_attributes(__name__)

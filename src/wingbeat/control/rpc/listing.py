@@ -11,7 +11,6 @@ from flyteidl2.common.list_pb2 import ListRequest, Sort
 from flyteidl2.task.common_pb2 import TriggerAutomationSpecType
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.auth import caller
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import COLUMNS, Filter, FilterFunction, Order, RecordQuery
@@ -199,6 +198,3 @@ def _condition(column: str, chosen: FilterFunction, values: list[Any]) -> tuple[
         return f"instr(lower({column}), ?) > 0", [text.lower()]
     ends = f"substr({column}, length({column}) - ?) = ?"
     return (f"NOT ({ends})" if chosen is FilterFunction.NOT_ENDS_WITH else ends), [len(text) - 1, text]
-
-
-forward_attributes(__name__)

@@ -21,7 +21,6 @@ import msgspec
 import structlog
 from flyteidl2.common.run_pb2 import RelationType
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.auth import Role, caller
 from wingbeat.catalog.inventory import Inventories
 from wingbeat.control.data.specs import Specs
@@ -394,6 +393,3 @@ def _places(id: ActionId, annotation: str | None) -> list[ActionId]:
     """The counterparts of the action `id`."""
     parts = [each.partition("/") for each in annotation.split(",")] if annotation else []
     return [msgspec.structs.replace(id, run=run, action=action or id.action) for run, _, action in parts]
-
-
-forward_attributes(__name__)

@@ -9,7 +9,6 @@ from typing import Any
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.run_pb2 import CacheLookupScope
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.blobs import inputs_path
 from wingbeat.control.settings import ControlSettings
 from wingbeat.images.resolve import BUILDER
@@ -272,6 +271,3 @@ def child_record(id: ActionId, request: Any, task: TaskId | None, at: dt.datetim
     record.environment = task_spec.environment.name
     record.artifacts_due = task_spec.task_template.metadata.produces_artifacts
     return record
-
-
-forward_attributes(__name__)

@@ -75,9 +75,3 @@ def adapt(path: str) -> None:
     why_not = load("_wingbeat_adapter", path).install()
     if why_not:
         print(f"wingbeat: {path}: {why_not}", file=sys.stderr)
-
-
-if __name__ == "wingbeat.machine.forkserver.sdk":  # The zygote imports it under another name, without Wingbeat.
-    from wingbeat._aliases import forward_attributes
-
-    forward_attributes(__name__)

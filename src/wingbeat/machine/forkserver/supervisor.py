@@ -83,8 +83,6 @@ class Supervisor(ChildMonitor):
             return 0.25
         return 0.25 if self.ending_at else 5.0
 
-    patience = select_timeout  # its released name
-
     def tick(self) -> None:
         now = time.monotonic()
         self.sample_disk()
@@ -263,11 +261,3 @@ class Zygote(Runtime, Supervisor):
 def masker_of(request: dict[str, Any]) -> Masker:
     values = [os.fsencode(request["env"].get(name, "")) for name in request.get("masked", ())]
     return Masker([*values, *map(base64.b64decode, request.get("secret_files", {}).values())])
-
-
-if __name__ == "wingbeat.machine.forkserver.supervisor":  # The zygote imports it under another name, without Wingbeat.
-    from wingbeat._aliases import forward_attributes
-    from wingbeat._renamed_methods import renamed_methods
-
-    renamed_methods(patience="select_timeout")(Supervisor)
-    forward_attributes(__name__)

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.crashpoints import crash_point
 from wingbeat.installation import extra_command
 from wingbeat.machine.launch import variables
@@ -190,6 +189,3 @@ def process_environment(spec: LaunchSpec, folder: Path, marker: str, defaults: M
     env["HOME"] = env.get("HOME") or variables.user_home() or str(folder / "work")
     env.setdefault("PYTHONUNBUFFERED", "1")
     return env | {TOKEN_VARIABLE: spec.token, DATA_VARIABLE: marker}
-
-
-forward_attributes(__name__)

@@ -16,8 +16,6 @@ from flyteidl2.connector.connector_pb2 import ListConnectorsRequest
 from flyteidl2.connector.service_connect import AsyncConnectorServiceClient, ConnectorMetadataServiceClient
 from pyqwest import Client, HTTPTransport, HTTPVersion
 
-from wingbeat._aliases import forward_attributes
-
 REFRESH_SECONDS = 10.0
 """Between two questions for what a server serves."""
 CALL_MILLISECONDS = 30_000
@@ -102,6 +100,3 @@ class Connectors:
         while True:
             await self.refresh()
             await asyncio.sleep(1.0 if self.silent else REFRESH_SECONDS)
-
-
-forward_attributes(__name__)

@@ -29,7 +29,6 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.common_pb2 import Inputs
 from google.protobuf.message import DecodeError
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.execution import ResourceManager, TaskExecutionContext, render
 from wingbeat.execution.flyte_state import CONNECTOR_META, read_web_state
 from wingbeat.execution.gob import BadGob
@@ -382,6 +381,3 @@ def _unavailable(connector: Connector, error: ConnectError, phase: PluginPhase) 
         reason=f"the connector server {connector.address} cannot be reached: {_said(error)[:200]}",
         check_after=5.0,
     )
-
-
-forward_attributes(__name__)

@@ -1,6 +1,5 @@
 """Container tasks on one machine: any command, run by a container engine or by bubblewrap."""
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.plugins.attempt.outcome import NO_OUTPUTS
 from wingbeat.plugins.container.engines import INSTALL, client_variables, ending, works
 from wingbeat.plugins.container.plugin import RUNNER, ContainerPlugin
@@ -18,5 +17,3 @@ __all__ = [
     "with_inputs",
     "works",
 ]
-
-forward_attributes(__name__)

@@ -9,7 +9,6 @@ from operator import getitem
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.kubernetes import ApiError, ObjectCache
 from wingbeat.plugins.operators.build import build_job
@@ -290,6 +289,3 @@ def missing(kind: Kind) -> PermanentPluginError:
         f"crd {kind.resource.plural}.{kind.resource.group} finds nothing. Install it (see {kind.guide}) and run the "
         "task again",
     )
-
-
-forward_attributes(__name__)

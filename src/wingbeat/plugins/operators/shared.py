@@ -9,7 +9,6 @@ import logging
 import time
 from collections.abc import Callable, Collection
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.kubernetes import ApiError, Client, Resource, Unreachable
 from wingbeat.plugins.operators.kinds import ANNOTATION_IDLE, LABEL_SHARED, Json
 from wingbeat.plugins.pod.refusals import already_exists
@@ -105,6 +104,3 @@ class SharedObjects:
         except ApiError as error:
             if error.status not in (404, 409):
                 raise
-
-
-forward_attributes(__name__)

@@ -14,7 +14,6 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Resource, Unreachable
 from wingbeat.plugins.attempt.results import clear, conclude
@@ -494,6 +493,3 @@ def primary_of(pod: Pod) -> str:
         return named
     names = [container.name for container in pod.status.container_statuses]
     return names[0] if len(names) == 1 else pod.metadata.name
-
-
-forward_attributes(__name__)

@@ -6,7 +6,6 @@ import json
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
-from wingbeat._renamed_methods import renamed_methods
 from wingbeat.kubernetes import EVENTS, ApiError, Client, ObjectCache, Resource, Unreachable
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_MANAGED
 from wingbeat.plugins.pod.kueue import LABEL_QUEUE, Kueue, Queues, Workload
@@ -29,7 +28,6 @@ async def _never(found: object) -> bool:
     return False
 
 
-@renamed_methods(wake="requeue")
 class PodWatch:
     """By the uid of their action. `run` has to run beside the engine."""
 
@@ -101,8 +99,6 @@ class PodWatch:
         """There is news of the action with this uid."""
         if (id := self._actions.get(uid)) is not None:
             self._callback(id)
-
-    wake = requeue  # its released name
 
     def of(self, uid: str) -> dict[str, Pod]:
         """The pods of an action, by name."""

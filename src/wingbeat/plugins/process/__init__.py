@@ -1,6 +1,5 @@
 """Tasks as processes on this machine."""
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.plugins.attempt.outcome import CRASHES, Outcome, read_error_document
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.common.secrets import Secrets, placement, secret_files, secrets_of, usable
@@ -8,8 +7,6 @@ from wingbeat.plugins.common.traceback import SEARCHED_LINES, last_traceback
 from wingbeat.plugins.process.places import OnePlace, Pending, Place, Places
 from wingbeat.plugins.process.plugin import ProcessPlugin
 from wingbeat.plugins.process.specs import ProcessSettings
-
-forward_attributes(__name__)
 
 __all__ = [
     "CRASHES",

@@ -8,7 +8,6 @@ from typing import Any
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.debugging import EDITOR_READY
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
@@ -226,6 +225,3 @@ def _lost_in_reboot(context: TaskExecutionContext) -> Transition:
 
 def _token_of(state: dict[str, Any] | None) -> str:
     return str((state or {}).get("token", ""))
-
-
-forward_attributes(__name__)

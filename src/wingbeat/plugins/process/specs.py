@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.debugging import DEBUG_REFUSED, DEBUG_VARIABLES, EDITOR_VARIABLE, debug_variable
 from wingbeat.machine import LaunchSpec
@@ -144,6 +143,3 @@ def _refuse_debugger(context: TaskExecutionContext, variables: Mapping[str, str]
             f"task {context.template.id.name} turns on remote debugging with {name}; remove that variable from the "
             f"run, the task or its image: {DEBUG_REFUSED}",
         )
-
-
-forward_attributes(__name__)

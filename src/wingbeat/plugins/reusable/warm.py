@@ -14,7 +14,6 @@ from typing import Any, Generic, TypeVar
 import structlog
 from msgspec.structs import replace
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.plugins.attempt.causes import Cause
 from wingbeat.plugins.attempt.outcome import Exit, is_suspect
@@ -432,6 +431,3 @@ class WarmProcesses(abc.ABC, Generic[E]):
 
 class SlotTaken(Exception):
     """Others have the place that an action was given."""
-
-
-forward_attributes(__name__)

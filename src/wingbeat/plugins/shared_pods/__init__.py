@@ -1,10 +1,6 @@
 """Reusable environments on Kubernetes: long-lived worker pods that each run many actions."""
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.logs.shared import SharedLines, log_number
 from wingbeat.plugins.shared_pods.plugin import SharedPodPlugin
 
 __all__ = ["SharedLines", "SharedPodPlugin", "log_number"]
-
-
-forward_attributes(__name__)

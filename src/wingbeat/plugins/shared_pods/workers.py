@@ -21,7 +21,6 @@ from typing import Any
 import msgspec
 import structlog
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Resource, Unreachable
 from wingbeat.kubernetes.client import MERGE
@@ -458,6 +457,3 @@ def _unable(pod: Pod) -> str:
     if ended is None or (ended.exit_code not in _CANNOT_RUN and ended.reason not in _CANNOT_START):
         return ""
     return ended.message.strip() or f"exit code {ended.exit_code}"
-
-
-forward_attributes(__name__)

@@ -11,7 +11,6 @@ from urllib.parse import quote, urlsplit
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.auth import Unauthenticated
 from wingbeat.auth.authenticator import Credentials, LoginFailed
 from wingbeat.auth.keys import KeyLogin
@@ -127,6 +126,3 @@ def step(method: Callable[[Login, Form, str], Awaitable[Response]]) -> Callable[
 
 def _cookie(name: str, value: str, seconds: int) -> tuple[bytes, bytes]:
     return b"set-cookie", f"{name}={value}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Lax".encode()
-
-
-forward_attributes(__name__)

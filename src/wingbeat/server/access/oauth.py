@@ -9,7 +9,6 @@ from urllib.parse import unquote_plus
 from flyteidl2.auth.auth_service_connect import AuthMetadataService
 from flyteidl2.auth.auth_service_pb2 import GetOAuth2MetadataResponse, GetPublicClientConfigResponse
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.auth import Unauthenticated
 from wingbeat.auth.authenticator import LoginFailed
 from wingbeat.auth.keys import TOKEN_SECONDS, KeyLogin
@@ -104,6 +103,3 @@ def client_of(scope: Scope, form: dict[str, str]) -> tuple[str, str]:
     except ValueError:
         return "", ""
     return name, unquote_plus(secret).strip("\ufeff \r\n")
-
-
-forward_attributes(__name__)

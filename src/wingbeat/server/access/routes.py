@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from types import NoneType
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.auth.audit import AuditEntry
 from wingbeat.auth.rules import AUTHENTICATED, PUBLIC, admin
 from wingbeat.auth.users import User, UserError
@@ -43,5 +42,3 @@ USERS.json(POST, "/set-role", admin(), UserRequest, NoneType, UserAdmin.set_role
 USERS.json(POST, "/revoke", admin(), UserRequest, int, UserAdmin.revoke)
 USERS.json(POST, "/remove", admin(), UserRequest, Offboarded, UserAdmin.remove)
 USERS.fallback(POST, "/{verb}", admin())
-
-forward_attributes(__name__)

@@ -9,7 +9,6 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.auth import Role
 from wingbeat.auth.audit import AuditEntry, AuditLog
 from wingbeat.auth.sessions import Sessions
@@ -113,6 +112,3 @@ class UserAdmin:
             project = max(own, key=principal.roles.__getitem__, default=project)
         roles = {project: str(role) for project, role in principal.roles.items()}
         return {**self.defaults, "project": project, "key": key, "id": key_id(key), "roles": roles}
-
-
-forward_attributes(__name__)

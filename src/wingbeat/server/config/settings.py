@@ -22,7 +22,6 @@ import yaml  # type: ignore[import-untyped]
 from pydantic import PrivateAttr, ValidationError
 from pydantic_settings import BaseSettings, EnvSettingsSource, PydanticBaseSettingsSource, SettingsConfigDict
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.database_url import SCHEMES, check_url, masked
 from wingbeat.scheduling.queues import ANY_KEY, Queue, Rate
 from wingbeat.sdk.roots import folder_of
@@ -490,6 +489,3 @@ def _read_yaml(path: Path, warnings: list[str], *, must_exist: bool, only: str =
             hint = f"; did you mean `{near[0]}`?" if near else "; `wingbeat config` lists all of them"
             raise SettingsError(f"{path}: unknown setting `{name}`{hint}")
     return values
-
-
-forward_attributes(__name__)

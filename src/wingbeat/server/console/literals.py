@@ -13,7 +13,6 @@ from typing import Any
 import msgspec
 from flyteidl2.core.literals_pb2 import Scalar
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.forms.values import iso_duration
 from wingbeat.server.console.masking import NO_MASK, Mask
 
@@ -216,6 +215,3 @@ class _Reader:
         if total > len(taken):
             shown["…"] = f"({total - len(taken):,} more)"
         return shown
-
-
-forward_attributes(__name__)

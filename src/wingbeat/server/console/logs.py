@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from typing import NotRequired, TypedDict
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.logs import instead_of_log
 from wingbeat.database import Records
 from wingbeat.logs import LogLine, LogSource, PageRequest, open_log
@@ -228,6 +227,3 @@ class Tail:
     async def close(self) -> None:
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
-
-
-forward_attributes(__name__)

@@ -6,7 +6,6 @@ from typing import Annotated
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, ActionId, RunId
 
@@ -141,6 +140,3 @@ class ScheduleQuery(ProjectQuery, frozen=True, kw_only=True):
 
 class AppQuery(ListQuery, frozen=True):
     name: str = ""
-
-
-forward_attributes(__name__)

@@ -10,7 +10,6 @@ from typing import NotRequired, TypedDict
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.overview import AppView
 from wingbeat.apps.service import AppServing
 from wingbeat.auth import Denied, caller
@@ -328,5 +327,3 @@ PAGES.fallback(GET, "/{path}", None, "Links printed by the flyte CLI point to pa
 
 DEBUGGER = Routes[Debugger]("", site.error_page)
 DEBUGGER.raw(GET, PROJECT + "/runs/{run}/debugger", runner(), Debugger.open, audited=True)
-
-forward_attributes(__name__)

@@ -12,7 +12,6 @@ from pathlib import Path
 import msgspec
 from connectrpc.code import Code
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.service import AppServing
 from wingbeat.auth import caller
 from wingbeat.control import LogSource
@@ -202,6 +201,3 @@ def onward_page(url: str) -> Response:
 
 def _keep_fragment(**data: str) -> Html:
     return tag("script", src=_assets()["fragment.js"].address, **data)
-
-
-forward_attributes(__name__)

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorInfo, Reason
 from wingbeat.resources.event_data import ReplayDifference, Retry, SystemFailure
 from wingbeat.scheduling.pauses import Pause
@@ -269,6 +268,3 @@ def _next(action: History, children: Sequence[ActionRecord]) -> str:
     if phase.terminal:
         return command_line("flyte", "get", "action", id.run, id.action)
     return command_line("wingbeat", "status")
-
-
-forward_attributes(__name__)

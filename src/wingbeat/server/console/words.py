@@ -7,7 +7,6 @@ from typing import Annotated
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.resources import LOG_TAIL, ActionPhase, CacheStatus, ErrorInfo
 from wingbeat.sdk.words import plural as plural
 from wingbeat.sdk.words import span_words as span_words
@@ -101,6 +100,3 @@ def size_words(number: int) -> str:
 def short(text: str, limit: int) -> str:
     """The start of `text`, with an ellipsis where something was left out."""
     return text if len(text) <= limit else text[: limit - 1].rstrip() + "…"
-
-
-forward_attributes(__name__)

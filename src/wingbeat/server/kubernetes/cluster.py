@@ -14,7 +14,6 @@ import structlog
 from flyteidl2.core.execution_pb2 import LogContext
 from prometheus_client import Gauge
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.engine import Catalog, parse_template
 from wingbeat.engine.admission import Backend
@@ -427,6 +426,3 @@ def bucket_of(storage: str) -> str:
     """The whole bucket that `storage` is in; a folder is all that there is of it."""
     parts = urlsplit(storage)
     return f"{parts.scheme}://{parts.netloc}" if parts.netloc else storage
-
-
-forward_attributes(__name__)

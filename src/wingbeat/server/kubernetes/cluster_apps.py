@@ -8,7 +8,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.editors import Editors
 from wingbeat.apps.knative import gateway
 from wingbeat.apps.knative.admission import Admission
@@ -142,6 +141,3 @@ def cluster_apps(
             ),
         ),
     )
-
-
-forward_attributes(__name__)

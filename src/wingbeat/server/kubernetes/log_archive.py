@@ -17,7 +17,6 @@ from typing import Any
 import structlog
 from prometheus_client import Counter
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.database import Connection, Database, get_record
 from wingbeat.logs import LogUnavailable
 from wingbeat.logs.archive import JobLogs, format_line
@@ -325,6 +324,3 @@ def _report(pod: str, error: Exception) -> None:
     gone = isinstance(error, LogUnavailable) and error.gone
     ARCHIVED.labels("gone" if gone else "failed").inc()
     (log.debug if gone else log.warning)("could not archive a log", pod=pod, error=repr(error))
-
-
-forward_attributes(__name__)

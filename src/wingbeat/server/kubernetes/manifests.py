@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.server.kubernetes.chart.common import BACK_END as BACK_END
 from wingbeat.server.kubernetes.chart.common import KNATIVE as KNATIVE
 from wingbeat.server.kubernetes.chart.render import render
@@ -53,6 +52,3 @@ def _sort(object: Json) -> str:
         if (object["kind"], object["metadata"].get("namespace")) == ("ConfigMap", KNATIVE)
         else str(object["kind"])
     )
-
-
-forward_attributes(__name__)

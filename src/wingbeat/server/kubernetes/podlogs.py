@@ -10,7 +10,6 @@ from functools import partial
 
 from flyteidl2.core.execution_pb2 import LogContext
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.database import Records
 from wingbeat.kubernetes import ApiError, Client, Gone, Unreachable, list_page
 from wingbeat.logs import AttemptLogs, Log, LogUnavailable
@@ -203,6 +202,3 @@ def log_context(pods: Sequence[Pod], namespace: str) -> LogContext | None:
                 if each.state.terminated is not None and each.state.terminated.finished_at is not None:
                     container.process.container_end_time.FromDatetime(each.state.terminated.finished_at)
     return context
-
-
-forward_attributes(__name__)

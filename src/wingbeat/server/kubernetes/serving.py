@@ -7,7 +7,6 @@ import contextlib
 from functools import partial
 from typing import Any
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.editors import editor_key
 from wingbeat.apps.knative.certificates import CertificateCopies
 from wingbeat.apps.knative.editors import expose
@@ -245,6 +244,3 @@ class ControllerServer(_OnKubernetes):
         self._events.log_context, self._events.log_info = self.engine.log_context, self.engine.log_info
         if tracing := self.tracing:
             self._events.delivered = lambda event: tracing.event(event, self.controller.informer.get(event.id))
-
-
-forward_attributes(__name__)

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import structlog
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.editors import editor_key
 from wingbeat.apps.local.backend import LocalBackend
 from wingbeat.apps.local.callers import caller_address
@@ -458,6 +457,3 @@ def run_server(settings: Settings, listener: socket.socket) -> int:
     configure_logging(settings.log_level, settings.log_format)
     run_until_told(Server(settings, listener).run)
     return 0
-
-
-forward_attributes(__name__)

@@ -8,7 +8,6 @@ from typing import Any
 
 from connectrpc.code import Code
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.text import encodable
 
 Scope = MutableMapping[str, Any]
@@ -114,6 +113,3 @@ async def refuse(scope: Scope, receive: Receive, send: Send, status: int, code: 
         # An answer before the end of the body would break the connection for its other streams.
         await discard_body(receive)
     await respond_error(scope, send, status, code, message)
-
-
-forward_attributes(__name__)

@@ -13,8 +13,6 @@ from collections.abc import Iterable
 from typing import TypeAlias
 from urllib.parse import quote, urlencode
 
-from wingbeat._aliases import forward_attributes
-
 VOID_ELEMENTS = frozenset({"br", "hr", "input", "link", "meta"})
 _ADDRESSES = frozenset({"href", "src"})
 _NAME = re.compile(r"[a-z][a-z0-9-]*\Z")
@@ -137,6 +135,3 @@ def query(**parameters: str | int | None) -> str:
 
 def _encodable(text: str) -> str:
     return text.encode("utf-8", "replace").decode()
-
-
-forward_attributes(__name__)

@@ -11,7 +11,6 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.server.web.asgi import TEXT, Receive, Scope, Send
 from wingbeat.server.web.markup import Html
 from wingbeat.text import encodable
@@ -139,6 +138,3 @@ async def compressed(response: Response, request: Request) -> Response:
         return response
     body = await asyncio.to_thread(gzip.compress, response.body, 1)
     return msgspec.structs.replace(response, body=body, more=(*response.more, (b"content-encoding", b"gzip")))
-
-
-forward_attributes(__name__)

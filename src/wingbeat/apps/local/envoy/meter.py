@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import time
 
-from wingbeat._renamed_methods import renamed_methods
 from wingbeat.apps.local.dataplane import Load
 from wingbeat.apps.local.envoy.admin import Admin, AdminError
 
@@ -44,7 +43,6 @@ class Flow:
         self._at = now
 
 
-@renamed_methods(look="poll")
 class Meter:
     """Polls the clusters that are watched or have requests in flight, so an idle app costs nothing. It polls often
     while requests are in flight, which makes `Flow.busy` a time average."""
@@ -110,8 +108,6 @@ class Meter:
             self._flows.setdefault(key, Flow(now)).see(now, active + waiting, total)
             if active + waiting:
                 self._watched.setdefault(key, now)
-
-    look = poll  # its released name
 
     def load(self, keys: list[str], held: int) -> Load:
         """Of an app: the sum over its revisions' clusters."""

@@ -11,7 +11,6 @@ from typing import Any
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.activator import MAX_HELD, Activator, Way
 from wingbeat.apps.local.certificates import CertificateError, Certificates
@@ -469,6 +468,3 @@ class EnvoyDataPlane:
 
 def _revisions(route: Route) -> tuple[int, ...]:
     return route.revision, *(share.revision for share in route.shares)
-
-
-forward_attributes(__name__)

@@ -13,7 +13,6 @@ from typing import Any
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable
 from wingbeat.apps.local.envoy.admin import Admin, AdminError
 from wingbeat.apps.local.envoy.bootstrap import (
@@ -135,6 +134,3 @@ def find_envoy() -> Path:
         return envoy_path()
     except EnvoyMissing as error:
         raise DataPlaneUnavailable(str(error)) from None
-
-
-forward_attributes(__name__)

@@ -7,7 +7,6 @@ from typing import Any
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.callers import CALLER_HEADER, OTHER_PROJECT, SANDBOXED, caller_address
 from wingbeat.apps.local.dataplane import Ingress, Route, machine_names
@@ -272,6 +271,3 @@ def _stopped(listener: Listener, app: AppId) -> Json:
 
 def _says(status: int, text: str) -> dict[str, Any]:
     return {"direct_response": {"status": status, "body": {"inline_string": text}}}
-
-
-forward_attributes(__name__)

@@ -15,7 +15,6 @@ from collections.abc import Awaitable, Callable, Coroutine, MutableMapping
 from ipaddress import ip_address, ip_network
 from typing import Any, TypeVar
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps import access
 from wingbeat.apps.local import callers, forward_auth
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress
@@ -433,6 +432,3 @@ def moved(headers: Headers, prefix: str, host: bytes) -> Headers:
             value = re.sub(rb"(?i)(;\s*path=)(/[^;]*)", lambda match: match[1] + place(match[2]), value)
         found.append((name, value))
     return found
-
-
-forward_attributes(__name__)

@@ -11,7 +11,6 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.dataplane import QUEUE, Ingress, Load, Route, machine_names
 from wingbeat.apps.local.proxy.pool import Pool
@@ -218,6 +217,3 @@ class Directory:
         traffic = self.traffic[app]
         async with traffic.changed:
             traffic.changed.notify()
-
-
-forward_attributes(__name__)

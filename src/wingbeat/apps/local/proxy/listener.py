@@ -21,7 +21,6 @@ from hypercorn.config import Config as HypercornConfig
 from hypercorn.protocol import ProtocolWrapper
 from hypercorn.protocol.h2 import H2Protocol
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local.proxy.application import Application
 from wingbeat.apps.local.proxy.http1 import Http1Server
 
@@ -158,6 +157,3 @@ class _Connection(asyncio.Protocol):
         if not PREFACE.startswith(self._buffer):
             self._timer.cancel()
             self._listener.http1(self._transport, self._buffer)
-
-
-forward_attributes(__name__)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.apps.access import Headers
 from wingbeat.apps.local.forward_auth import SERVER_COOKIES
 
@@ -11,6 +10,3 @@ def without_server_cookies(headers: Headers) -> Headers:
     """An app's response must not replace the web UI's session."""
     ours = SERVER_COOKIES.encode()
     return [(name, value) for name, value in headers if name != b"set-cookie" or not value.startswith(ours)]
-
-
-forward_attributes(__name__)

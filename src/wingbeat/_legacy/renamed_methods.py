@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from types import FunctionType
+from types import FunctionType, MethodType
 from typing import Any, TypeVar
 
 C = TypeVar("C", bound=type)
 
 
 def renamed_methods(**new_by_old: str) -> Callable[[C], C]:
-    """Decorates a class that defines both names of each pair. Neither definition may call the other name."""
+    """Decorates a class that defines the new name of each pair. If it defines the old one too, as for other parameter
+    names, neither definition may call the other name."""
 
     def decorate(base: C) -> C:
         def link(cls: type) -> None:
@@ -29,7 +30,12 @@ def renamed_methods(**new_by_old: str) -> Callable[[C], C]:
             super(base, cls).__init_subclass__(**options)  # type: ignore[arg-type]
             link(cls)
 
+        for old, new in new_by_old.items():
+            if old not in vars(base):
+                setattr(base, old, vars(base)[new])
         link(base)
+        for old, new in new_by_old.items():
+            vars(base)[old].twin, vars(base)[new].twin = vars(base)[new], vars(base)[old]
         existing: list[type] = base.__subclasses__()
         for cls in existing:
             link(cls)
@@ -45,12 +51,20 @@ class _Name:
     Every subclass has its own, so `super()` only ever moves towards the base. An assignment to the class replaces
     one of the two, and the other then finds the assigned value. To `inspect` and `mock`, it looks like the function."""
 
-    __slots__ = ("definition", "name", "other", "owner")
+    __slots__ = ("definition", "name", "other", "owner", "twin")
 
     def __init__(self, owner: type, name: str, other: str, definition: Any) -> None:
         self.owner, self.name, self.other, self.definition = owner, name, other, definition
+        self.twin: _Name | None = None
+        """In the decorated class, the descriptor of the other name."""
 
     def __get__(self, instance: object, cls: type | None = None) -> Any:
+        if (
+            type(instance) is self.owner
+            and self.owner.__dict__.get(self.other, self) is self.twin
+            and self.other not in instance.__dict__
+        ):  # Nothing overrides either name.
+            return MethodType(self.definition, instance)
         cls = cls or type(instance)
         # In a mixin, which unrelated classes may use too.
         if self.definition is None and not any(type(vars(x).get(self.other)) is _Name for x in cls.__mro__):
