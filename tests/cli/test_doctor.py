@@ -231,7 +231,7 @@ def test_up_and_doctor_name_the_unknown_projects_of_the_running_servers_options(
     assert [line for line in started.err.splitlines() if "not exist" in line] == [f"Warning: {x}" for x in expected]
     findings = json.loads(cli("doctor", "-o", "json").out)
     assert [each["detail"] for each in findings if each["check"] == "settings"] == expected
-    assert "memory: 1.0 GiB" in next(each["detail"] for each in findings if each["check"] == "resources")
+    assert "memory: 1 GiB" in next(each["detail"] for each in findings if each["check"] == "resources")
 
 
 @pytest.mark.needs("bubblewrap")

@@ -136,10 +136,12 @@ def test_a_duration_is_read(text: str) -> None:
     [
         (0, "0 B"),
         (999, "999 B"),
-        (1000, "1.0 KiB"),
-        (32 << 20, "32.0 MiB"),
+        (1000, "1000 B"),
+        (1280, "1.25 KiB"),
+        (1023 << 20, "1023 MiB"),
+        (32 << 20, "32 MiB"),
         (500 << 20, "500 MiB"),
-        (3 << 40, "3072 GiB"),
+        (3 << 40, "3 TiB"),
     ],
 )
 def test_a_size_is_written(size: int, text: str) -> None:

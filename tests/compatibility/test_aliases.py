@@ -11,6 +11,8 @@ import pytest
 from tests.compatibility.surface import SOURCE
 
 from wingbeat._aliases import ALIASES, MEMBERS, NAMES, RENAMED
+from wingbeat.apps.backend import AppId
+from wingbeat.apps.service import AppServing
 
 OLD_PATHS = {new: old for old, new in ALIASES.items()}
 
@@ -71,3 +73,13 @@ def test_the_copying_script_still_loads_and_runs_by_path():
     script = str(SOURCE / "storage" / "copying.py")
     assert python("-c", f"import runpy; print(repr(runpy.run_path({script!r})['install']()))") == "''"
     assert "--inputs" in python(script, "a0", "--help", env={**os.environ, "DO_NOT_TRACK": "1"})
+
+
+def test_members_that_only_released_callers_use():
+    serving = object.__new__(AppServing)
+    serving.reconciler = reconciler = object()
+    assert serving.keeper is reconciler
+    serving.keeper = None
+    assert serving.keeper is None
+    app = AppId("org", "shop", "staging", "search")
+    assert (app.for_flyte, app.for_wingbeat) == ("search --project shop --domain staging", "shop/staging/search")

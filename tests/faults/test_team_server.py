@@ -47,9 +47,9 @@ def test_on_a_full_disk_the_server_starts_reports_revokes_and_prunes(crowded, di
     fill(disk)
     assert "the disk of the data folder is full" in server.wingbeat("status").flat
     until(lambda: "dependency is down" in server.log(), 30, "the log reports it")
-    assert "20.0 MiB" in server.wingbeat("usage").text
+    assert "20 MiB" in server.wingbeat("usage").text
     server.wingbeat("users", "revoke", "ann")
     assert "revoked" in server.wingbeat("users").text
     fill(disk)
-    assert "Freed 20.0 MiB" in server.wingbeat("prune", "old", "--yes").text
+    assert "Freed 20 MiB" in server.wingbeat("prune", "old", "--yes").text
     assert not raw.exists()

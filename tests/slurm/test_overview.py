@@ -22,7 +22,7 @@ from .conftest import says, serving, started
     ("blocks", "inodes", "said"),
     [
         ((10**9, 10**8), (10**6, 40), "has room for 40 more files"),
-        ((10**9, 1024), (10**6, 10**5), "has 4.0 MiB free"),
+        ((10**9, 1024), (10**6, 10**5), "has 4 MiB free"),
         ((10**9, 10**8), (0, 0), ""),
         ((1000, 500), (1000, 500), ""),
     ],

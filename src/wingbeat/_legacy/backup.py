@@ -1,4 +1,4 @@
-"""`wingbeat.backup.files.walk`, for released callers."""
+"""The functions of `wingbeat.backup` that only released callers use."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ import os
 import stat
 from collections.abc import Callable, Iterator
 from pathlib import Path
+
+from wingbeat.backup.archive import Manifest
+from wingbeat.backup.restore import restore_to
 
 
 def walk(
@@ -24,3 +27,8 @@ def walk(
             except FileNotFoundError:
                 continue
             yield name, found
+
+
+def restore_backup(source: Path, data_dir: Path, postgresql: str = "") -> Manifest:
+    """Restore into a new or empty folder, and into SQLite or an empty PostgreSQL database. Raises BackupError."""
+    return restore_to(source, data_dir, postgresql).manifest

@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import os
 import stat
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import msgspec
 from flyteidl2.core.artifact_id_pb2 import Granularity
 
+from wingbeat.control.deployments.ticks import Ticks
+from wingbeat.control.deployments.triggers import Key
 from wingbeat.control.rpc import wire
+from wingbeat.database import Database
+from wingbeat.images import trees
+from wingbeat.images.builder import _is_not_inherited
 from wingbeat.images.limits import Limits
 from wingbeat.images.site import disk_size, size_problem
 from wingbeat.resources.taskaction import TaskAction
 from wingbeat.sdk.needs import unmet
 from wingbeat.sdk.reusable.execution import NEEDS
+from wingbeat.sdk.words import size_text
 from wingbeat.storage import ObjectMissing
 
 CHECKS_AT_ONCE = 32
@@ -71,3 +79,19 @@ def open_regular(path: Path, uri: str) -> BinaryIO:
         os.close(handle)
         raise ObjectMissing(f"{uri} is not an object")
     return open(handle, "rb")
+
+
+def format_size(size: float) -> str:
+    return size_text(size)
+
+
+def clone_tree(source: Path, target: Path, *, copy: bool) -> None:
+    """The same files in the (empty) folder `target`: hard links to them, or copies."""
+    trees.clone(source, target, _is_not_inherited)
+    if copy:
+        trees.copy_shared_files(target)
+
+
+async def fire(db: Database, key: Key, at: dt.datetime, start: Callable[[], Awaitable[Any]]) -> bool:
+    """The former signature of `Ticks.fire`."""
+    return await Ticks(db).fire(key, at, "", start)

@@ -28,20 +28,6 @@ class AppId(msgspec.Struct, frozen=True, order=True):
     def __str__(self) -> str:
         return f"{self.project}/{self.domain}/{self.name}"
 
-    @property
-    def for_flyte(self) -> str:
-        """As arguments of a `flyte` command that is proposed to somebody."""
-        return self.name if self._usual else f"{self.name} --project {self.project} --domain {self.domain}"
-
-    @property
-    def for_wingbeat(self) -> str:
-        """The same for `wingbeat apps`."""
-        return self.name if self._usual else str(self)
-
-    @property
-    def _usual(self) -> bool:
-        return (self.project, self.domain) == ("default", "development")
-
 
 class ScaleMetric(enum.StrEnum):
     CONCURRENCY = "concurrency"

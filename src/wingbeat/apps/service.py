@@ -54,7 +54,6 @@ class AppServing:
         projects.setting_checks.append(lambda c: violations(c, settings))
         self.keys = Keys(db, vault)
         self.reconciler = AppReconciler(db, backend, self.keys, settings, clock)
-        self.keeper = self.reconciler  # its released name
         self.lifecycle = Lifecycle(db, projects, self.reconciler, settings, clock)
         projects.archive_hooks.append(self.lifecycle.stop_project)
         self.watches = Watches(db, lambda record: api.render(record), settings.heartbeat_seconds)

@@ -13,7 +13,7 @@ import yaml  # type: ignore[import-untyped]
 from wingbeat.backup import BackupError
 from wingbeat.backup.archive import Manifest, members
 from wingbeat.sdk.removal import remove_tree
-from wingbeat.server.config.quantities import format_size
+from wingbeat.sdk.words import size_text
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.config.settings_yaml import load_yaml
 
@@ -49,7 +49,7 @@ def filling(folder: Path, manifest: Manifest, size: int) -> Iterator[None]:
             f"cannot create the storage folder {folder}: {error.strerror}. Mount it, or choose another with --storage"
         ) from error
     if is_new and size > shutil.disk_usage(folder).free:
-        raise BackupError(f"{folder} needs {format_size(size)}. Free some space, or choose another --storage")
+        raise BackupError(f"{folder} needs {size_text(size)}. Free some space, or choose another --storage")
     try:
         yield
     except BaseException:

@@ -30,7 +30,7 @@ from wingbeat.resources import TaskAction
 from wingbeat.sdk.client.uris import Rewriter
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.sdk.walker import READ, WRITE, Cursor, change_mode
-from wingbeat.server.config.quantities import format_size
+from wingbeat.sdk.words import size_text
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.config.settings_yaml import load_yaml
 from wingbeat.server.local.folder import LAYOUT, DataFolder
@@ -62,16 +62,12 @@ def _check(source: Path) -> tuple[Manifest, Counter[str]]:
     return manifest, sizes
 
 
-def restore_backup(source: Path, data_dir: Path, postgresql: str = "") -> Manifest:
-    """Restore into a new or empty folder, and into SQLite or an empty PostgreSQL database. Raises BackupError."""
-    return restore_to(source, data_dir, postgresql).manifest
-
-
 def restore_to(
     source: Path, data_dir: Path, postgresql: str = "", *, storage: Path | None = None, slurm: bool = False
 ) -> Restored:
-    """As `restore_backup`, with a new or empty folder for the `storage`. `slurm` says that the restored server is
-    configured for Slurm."""
+    """Restore into a new or empty folder, and into SQLite or an empty PostgreSQL database. Raises BackupError.
+
+    `storage` is a new or empty folder too. `slurm` says that the restored server is configured for Slurm."""
     _check_empty(data_dir)
     manifest, sizes = _check(source)
     slurm = is_from_slurm(source, manifest, slurm)
@@ -85,7 +81,7 @@ def restore_to(
     ):
         size = sizes.total() - (sizes["storage"] if external else 0)
         if size > shutil.disk_usage(staging).free:
-            raise BackupError(f"{data_dir} needs {format_size(size)}. Free some space, or choose another --data-dir")
+            raise BackupError(f"{data_dir} needs {size_text(size)}. Free some space, or choose another --data-dir")
         tables.session.execute("BEGIN")
         if tables.applied():
             raise BackupError("the PostgreSQL database already has Wingbeat tables. Create an empty one for --database")

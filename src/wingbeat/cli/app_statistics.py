@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from wingbeat.cli.tables import table, utc_time
-from wingbeat.server.config.quantities import format_size
+from wingbeat.sdk.words import size_text, span_words
 from wingbeat.text import safe
 
 _HEAD = ("REVISION", "TRAFFIC", "RESPONSES", "P50", "P95", "P99", "COLD STARTS", "MEMORY", "RESTARTS")
@@ -32,7 +32,7 @@ def _row(each: dict[str, Any], percents: dict[int, int]) -> tuple[str, ...]:
     number, responses, latency, memory = (each[key] for key in ("revision", "responses", "latency_ms", "memory_bytes"))
     traffic = (
         UNKNOWN if responses is None else _counts(responses),
-        *(_duration(latency[key]) if latency else UNKNOWN for key in ("p50", "p95", "p99")),
+        *(span_words(latency[key] / 1000) if latency else UNKNOWN for key in ("p50", "p95", "p99")),
     )
     if not number:
         return "unknown", "", *traffic, "", "", ""
@@ -41,15 +41,11 @@ def _row(each: dict[str, Any], percents: dict[int, int]) -> tuple[str, ...]:
         str(number),
         f"{percents.get(number, 0)} %",
         *traffic,
-        f"{starts:,} (mean {_duration(each['cold_start_seconds'] * 1000)})" if starts else "0",
-        UNKNOWN if memory is None else format_size(memory),
+        f"{starts:,} (mean {span_words(each['cold_start_seconds'] * 1000 / 1000)})" if starts else "0",
+        UNKNOWN if memory is None else size_text(memory),
         _counts(each["restarts"]),
     )
 
 
 def _counts(counts: dict[str, int]) -> str:
     return " ".join(f"{name}={count}" for name, count in counts.items()) or "0"
-
-
-def _duration(ms: float) -> str:
-    return f"{ms:.0f} ms" if ms < 1000 else f"{ms / 1000:.1f} s"

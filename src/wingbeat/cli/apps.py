@@ -26,6 +26,7 @@ from wingbeat.cli.server import chosen_server, domain_option, full_name, subcomm
 from wingbeat.cli.server import on_server as on_server
 from wingbeat.cli.server import server_options as server_options
 from wingbeat.cli.terminal import echo, style
+from wingbeat.sdk.words import rough_span
 from wingbeat.server.config.quantities import parse_seconds
 
 WAIT_LIMIT = "10m"
@@ -130,11 +131,7 @@ def _revision(app: Json) -> str:
 def _ago(at: str | None) -> str:
     if not at:
         return "-"
-    seconds = int((dt.datetime.now(dt.UTC) - dt.datetime.fromisoformat(at)).total_seconds())
-    for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
-        if seconds >= size:
-            return f"{seconds // size} {unit} ago"
-    return f"{max(seconds, 0)} s ago"
+    return f"{rough_span((dt.datetime.now(dt.UTC) - dt.datetime.fromisoformat(at)).total_seconds())} ago"
 
 
 def _change(server: Server, verb: str, app: str, **fields: Any) -> Json:

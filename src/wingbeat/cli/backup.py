@@ -18,7 +18,7 @@ from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.terminal import echo
 from wingbeat.sdk import commands
 from wingbeat.sdk.walker import printable
-from wingbeat.server.config.quantities import format_size
+from wingbeat.sdk.words import size_text
 
 _MAX_LISTED = 100
 
@@ -50,7 +50,7 @@ def backup(file: Path, force: bool, compression: int, without_storage: bool = Fa
         manifest = create_backup(
             settings, file.resolve(), compression=compression, on_unreadable=leave_out, with_storage=not without_storage
         )
-    echo(f"Backed up {settings.data_dir} to {file} ({format_size(file.stat().st_size)}).")
+    echo(f"Backed up {settings.data_dir} to {file} ({size_text(file.stat().st_size)}).")
     echo("The backup holds the server's keys: keep it private.")
     warn_of_keys(file, "Copy it to another machine, then delete it here.")
     if not manifest.has_storage:

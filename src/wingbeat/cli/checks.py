@@ -31,8 +31,8 @@ from wingbeat.cli.served_settings import as_served
 from wingbeat.cli.server_checks import check_named_projects, check_server, check_storage, serving_storage
 from wingbeat.installation import app_proxy, extra_command, install_command
 from wingbeat.sdk.internals import FEATURES
+from wingbeat.sdk.words import size_text
 from wingbeat.server.config.fields import DEFAULT_PORT
-from wingbeat.server.config.quantities import format_size
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
 from wingbeat.tls import EXPIRY_WARNING
@@ -135,7 +135,7 @@ def _folder(settings: Settings) -> Iterator[Finding]:
     free = free_space(folder)
     level = Level.FAIL if free < LEAST_FREE else Level.WARN if free < GOOD_FREE else Level.OK
     yield Finding(
-        "disk space", level, f"{format_size(free)} free", "" if level is Level.OK else f"free up space: df -h {above}"
+        "disk space", level, f"{size_text(free)} free", "" if level is Level.OK else f"free up space: df -h {above}"
     )
     inodes = os.statvfs(above)
     if inodes.f_files and inodes.f_favail < 100_000:
@@ -365,7 +365,7 @@ def _budget(settings: Settings) -> Iterator[Finding]:
         found.gpus if settings.gpus is None else settings.gpus,
     )
     used, detected = (
-        f"CPUs: {cpus:g}, memory: {format_size(memory)}, GPUs: {count}"
+        f"CPUs: {cpus:g}, memory: {size_text(memory)}, GPUs: {count}"
         for cpus, memory, count in (given, (found.cpus, found.memory, found.gpus))
     )
     yield Finding("resources", Level.OK, used if used == detected else f"{used} (detected: {detected})")

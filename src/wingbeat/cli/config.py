@@ -11,8 +11,8 @@ from wingbeat.cli.errors import explained
 from wingbeat.cli.option_groups import GroupedOptions
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.terminal import echo
+from wingbeat.sdk.words import exact_span
 from wingbeat.server.config.fields import NAMES
-from wingbeat.server.config.quantities import describe_duration
 from wingbeat.server.config.settings import Settings
 
 _OPTIONS = ("slurm_queues", "slurm_gpus", "slurm_options", "slurm_interruptible", "slurm_setup")
@@ -54,8 +54,7 @@ def config(output: str, server: str = "up", **values: Any) -> None:
 
 
 def _age(seconds: float) -> str:
-    number, unit = describe_duration(seconds).split()
-    return number + ("min" if unit.startswith("minute") else unit[0])
+    return exact_span(seconds).replace(" ", "")
 
 
 def _text(value: Any) -> str:

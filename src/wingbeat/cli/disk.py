@@ -9,7 +9,7 @@ import psutil
 
 from wingbeat.cli.errors import CliError, command, existing, other_folder
 from wingbeat.cli.retrying import up_with
-from wingbeat.server.config.quantities import format_size
+from wingbeat.sdk.words import size_text
 from wingbeat.server.config.reserve import ROOM, Reserve
 from wingbeat.server.config.settings import Settings
 
@@ -61,7 +61,7 @@ def check_disk(settings: Settings) -> None:
     # A server that has data must start, so that it can be pruned.
     if free < (ROOM // 2 if os.access(folder / "layout", os.F_OK) else LEAST_FREE):
         raise CliError(
-            f"the disk of the data folder {folder} is full: {format_size(free)} left, at least "
-            f"{format_size(LEAST_FREE)} are needed",
+            f"the disk of the data folder {folder} is full: {size_text(free)} left, at least "
+            f"{size_text(LEAST_FREE)} are needed",
             command("df", "-h", existing(folder)),
         )

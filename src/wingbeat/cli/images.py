@@ -16,8 +16,8 @@ from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, com
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.terminal import echo
 from wingbeat.images import EnvironmentInfo, EnvironmentStore
-from wingbeat.images.limits import size_text
 from wingbeat.images.packages import requirements
+from wingbeat.sdk.words import rough_span, size_text
 from wingbeat.server.config.quantities import parse_seconds, parse_size
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.config.slurm import JOB_RECORDS
@@ -261,11 +261,7 @@ def _facts(info: EnvironmentInfo) -> dict[str, Any]:
 
 
 def _ago(at: dt.datetime) -> str:
-    seconds = max((dt.datetime.now(dt.UTC) - at).total_seconds(), 0)
-    for size, unit in ((86400, "days"), (3600, "hours"), (60, "minutes")):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {unit} ago"
-    return f"{seconds:.0f} seconds ago"
+    return f"{rough_span((dt.datetime.now(dt.UTC) - at).total_seconds())} ago"
 
 
 def _table(head: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:

@@ -15,7 +15,8 @@ from wingbeat.cli.target import configured_elsewhere
 from wingbeat.cli.terminal import echo
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.sdk.commands import command
-from wingbeat.server.config.quantities import format_size, parse_seconds
+from wingbeat.sdk.words import size_text
+from wingbeat.server.config.quantities import parse_seconds
 
 KINDS = ("runs", "data", "logs", "uploads")
 
@@ -105,13 +106,13 @@ def prune(
             echo(f"In {project}{f', domain {domain}' * bool(domain)}:")
         echo("\n".join([*rows, _kept(planned).strip()]).rstrip())
     if dry_run:
-        echo(f"Would free {format_size(total)}. Nothing was changed.")
+        echo(f"Would free {size_text(total)}. Nothing was changed.")
         return
     if not yes:
-        click.confirm(f"Remove this ({format_size(total)})?", abort=True)
+        click.confirm(f"Remove this ({size_text(total)})?", abort=True)
     done = ask(False)
     rows, total = _rows(done)
-    echo("\n".join(["Removed:", *rows, f"Freed {format_size(total)}."]))
+    echo("\n".join(["Removed:", *rows, f"Freed {size_text(total)}."]))
     _check_failures(server, done)
 
 
@@ -133,7 +134,7 @@ def _rows(pruned: Any) -> tuple[list[str], int]:
     }
     shares = [(pruned[kind], names[kind]) for kind in KINDS if pruned[kind]["count"]]
     rows = [
-        f"{share['count']:>7} {one if share['count'] == 1 else many:<30} {format_size(share['bytes']):>10}"
+        f"{share['count']:>7} {one if share['count'] == 1 else many:<30} {size_text(share['bytes']):>10}"
         for share, (one, many) in shares
     ]
     return rows, sum(share["bytes"] for share, _ in shares)

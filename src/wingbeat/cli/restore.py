@@ -12,7 +12,7 @@ from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, com
 from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import folder_of, setting_options, settings_of
 from wingbeat.cli.terminal import echo
-from wingbeat.server.config.quantities import format_size
+from wingbeat.sdk.words import size_text
 
 _OLD_JOBS = (
     "the restored server neither adopts nor cancels Slurm jobs of the original, and submits their tasks again. "
@@ -47,7 +47,7 @@ def restore(file: Path, database: str, check: bool, storage_folder: Path | None 
     with reported("restore", "nothing was restored", folder):
         if check:
             manifest, size = check_backup(file)
-            echo(f"{file} is intact: {format_size(size)} from {manifest.created_at:%Y-%m-%d %H:%M} UTC.")
+            echo(f"{file} is intact: {size_text(size)} from {manifest.created_at:%Y-%m-%d %H:%M} UTC.")
             return
         if database and sqlite_path(database):
             message = "--database and WINGBEAT_DATABASE take a postgresql:// URL here; leave them out for SQLite"

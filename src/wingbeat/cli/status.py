@@ -23,6 +23,7 @@ from wingbeat.cli.slurm_status import fetch_jobs, job_lines, tunnel_command
 from wingbeat.cli.target import other_folder_hint
 from wingbeat.cli.terminal import echo, style
 from wingbeat.scheduling.pauses import Pause
+from wingbeat.sdk.words import rough_span
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.text import safe
 
@@ -78,7 +79,7 @@ def status(output: str, **values: Any) -> None:
         expiry = expiry_of(folder.path / SERVED_CERTIFICATE) if info.client_url else None
         facts["certificate_expires"] = expiry and expiry.isoformat()
         what = "ready" if ready else f"running, but not ready: {why}"
-        since = _duration(time.time() - info.started_at)
+        since = rough_span(time.time() - info.started_at)
         text = f"Wingbeat {info.version} is {what} (pid {info.pid}, for {since}).\n"
         pauses = _pauses(folder, info.endpoint) if ready else None
         facts["pauses"] = msgspec.to_builtins(pauses)
@@ -107,10 +108,3 @@ def _pause_lines(folder: DataFolder, pauses: list[Pause]) -> str:
     if (more := len(pauses) - SHOWN_PAUSES) > 0:
         lines.append(f"{more:,} more; list them: {command('wingbeat', 'pause', '--list', *data_dir_option(folder))}")
     return "".join(f"{style('Paused:', fg='yellow', bold=True)} {line}\n" for line in lines)
-
-
-def _duration(seconds: float) -> str:
-    for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {unit}"
-    return f"{seconds:.0f} s"

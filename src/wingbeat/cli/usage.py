@@ -13,7 +13,8 @@ from wingbeat.cli.server import Json, chosen_server, server_options
 from wingbeat.cli.tables import table
 from wingbeat.cli.terminal import echo
 from wingbeat.sdk.commands import command
-from wingbeat.server.config.quantities import describe_duration, format_size, parse_seconds
+from wingbeat.sdk.words import size_text
+from wingbeat.server.config.quantities import describe_duration, parse_seconds
 
 
 @click.command()
@@ -41,7 +42,7 @@ def _text(projects: list[Json], seconds: float) -> str:
         (
             each["project"],
             each["runs"],
-            *(format_size(each[kind]) for kind in ("data_bytes", "log_bytes", "upload_bytes")),
+            *(size_text(each[kind]) for kind in ("data_bytes", "log_bytes", "upload_bytes")),
             _size(each.get("cache_bytes")),
             _cpu_time(each["cpu_seconds"]),
         )
@@ -70,7 +71,7 @@ def _text(projects: list[Json], seconds: float) -> str:
 
 
 def _size(size: int | None) -> str:
-    return format_size(size) if size else "-"
+    return size_text(size) if size else "-"
 
 
 def _cpu_time(seconds: float | None) -> str:

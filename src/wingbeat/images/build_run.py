@@ -14,8 +14,9 @@ from flyteidl2.core.literals_pb2 import Literal, Primitive, Scalar
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 
 from wingbeat.images.failures import BadSpec, BuildFailed
-from wingbeat.images.limits import Limits, size_text
+from wingbeat.images.limits import Limits
 from wingbeat.images.running import Log
+from wingbeat.sdk.words import size_text
 from wingbeat.storage import ObjectMissing, Storage
 
 T = TypeVar("T")

@@ -387,12 +387,5 @@ def _in_cache(mismatches: Sequence[Mismatch]) -> str:
     return f"the package {first.wheel.name} {first.wheel.version} is damaged in uv's cache ({name} {first.problem})"
 
 
-def clone_tree(source: Path, target: Path, *, copy: bool) -> None:
-    """The same files in the (empty) folder `target`: hard links to them, or copies."""
-    trees.clone(source, target, _is_not_inherited)
-    if copy:
-        trees.copy_shared_files(target)
-
-
 def _is_not_inherited(folder: str, name: str) -> bool:
     return bytecode.is_bytecode(folder, name) if folder else name in OWN_FILES

@@ -14,13 +14,14 @@ import msgspec
 from wingbeat.images import manifest, protection, wheels
 from wingbeat.images.failures import BuildFailed
 from wingbeat.images.file_store import FileStore, NewFile, name_of
-from wingbeat.images.limits import Limits, size_text
+from wingbeat.images.limits import Limits
 from wingbeat.images.lockfile import Step
 from wingbeat.images.manifest import Manifest
 from wingbeat.images.running import Log
 from wingbeat.images.site import size_problem
 from wingbeat.images.trees import Identity
 from wingbeat.images.wheels import Mismatch, Wheel
+from wingbeat.sdk.words import size_text
 
 
 class Parent(msgspec.Struct, frozen=True):

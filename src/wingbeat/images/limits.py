@@ -32,11 +32,3 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 DEFAULTS = Limits()
-
-
-def size_text(size: int) -> str:
-    """For people."""
-    for unit, name in ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
-        if size >= unit:
-            return f"{size / unit:.1f} {name}".replace(".0 ", " ")
-    return f"{size} B"

@@ -11,11 +11,12 @@ from pathlib import Path
 
 from wingbeat.images import running
 from wingbeat.images.failures import BuildFailed
-from wingbeat.images.limits import Limits, size_text
+from wingbeat.images.limits import Limits
 from wingbeat.images.recipe import digest_of
 from wingbeat.images.store import APPTAINER, SIF, Environment, EnvironmentStore
 from wingbeat.images.tools import NO_ROOM, code_text, tail
 from wingbeat.sdk.removal import remove_tree
+from wingbeat.sdk.words import size_text
 
 _DEFAULTS = {"APPTAINER_MKSQUASHFS_ARGS": "-mem 512M"}
 """mksquashfs otherwise takes a quarter of the host's memory, which on a login node exceeds the limit of builds."""

@@ -19,10 +19,11 @@ from flyteidl2.imagebuilder.definition_pb2 import ImageSpec
 from google.protobuf.message import DecodeError
 
 from wingbeat.images.failures import BadSpec
-from wingbeat.images.limits import DEFAULTS, Limits, size_text
+from wingbeat.images.limits import DEFAULTS, Limits
 from wingbeat.images.options import PipOptions, read_pip_options, refuse_control_characters
 from wingbeat.images.resolve import Base, Here, resolve
 from wingbeat.installation import upgrade_command
+from wingbeat.sdk.words import size_text
 
 SECRET_FOLDER = "/etc/flyte/secrets"
 """Where the SDK has secrets as files."""

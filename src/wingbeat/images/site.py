@@ -9,8 +9,9 @@ from stat import S_ISDIR
 import msgspec
 
 from wingbeat.images.failures import BadSpec
-from wingbeat.images.limits import Limits, size_text
+from wingbeat.images.limits import Limits
 from wingbeat.sdk.walker import statuses
+from wingbeat.sdk.words import size_text
 
 HOME = "/root"
 """Where code lies in the SDK's images when no working folder is set."""

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import datetime as dt
-import ipaddress
 import json
 import logging
 import ssl
@@ -22,10 +21,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import NameOID
+from cryptography.hazmat.primitives import serialization
 
+from wingbeat.certificates import general_name, self_signed
 from wingbeat.kubernetes.client import ApiError, Client, Resource, Unreachable
 from wingbeat.kubernetes.secrets import SECRETS
 
@@ -51,31 +49,15 @@ class Certificate:
     @classmethod
     def make(cls, host: str, now: dt.datetime, lasts: dt.timedelta = LASTS) -> Certificate:
         """For a name or an address."""
-        key = ec.generate_private_key(ec.SECP256R1())
-        name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "wingbeat webhook")])
-        made = (
-            x509.CertificateBuilder()
-            .subject_name(name)
-            .issuer_name(name)
-            .public_key(key.public_key())
-            .serial_number(x509.random_serial_number())
-            # Clocks of a cluster are a little apart.
-            .not_valid_before(now - dt.timedelta(minutes=5))
-            .not_valid_after(now + lasts)
-            .add_extension(x509.SubjectAlternativeName([_general_name(host)]), critical=False)
-            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .sign(key, hashes.SHA256())
-        )
-        private = key.private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-        )
-        return cls(made.public_bytes(serialization.Encoding.PEM), private)
+        start = now - dt.timedelta(minutes=5)  # Clocks of a cluster are a little apart.
+        pem, key = self_signed("wingbeat webhook", start, now + lasts, hosts=[host], authority=True)
+        return cls(pem.encode(), key.encode())
 
     def good(self, host: str, now: dt.datetime) -> bool:
         """Whether it is for `host`, and more than a third of its time is left."""
         begin, end = self._parsed.not_valid_before_utc, self._parsed.not_valid_after_utc
         names = self._parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        return _general_name(host) in list(names) and end - now > (end - begin) / 3
+        return general_name(host) in list(names) and end - now > (end - begin) / 3
 
 
 class SharedCertificate:
@@ -192,13 +174,6 @@ def _called(configuration: Any) -> str:
     if "url" in client:
         return urlsplit(client["url"]).hostname or ""
     return f"{client['service']['name']}.{client['service']['namespace']}.svc"
-
-
-def _general_name(host: str) -> x509.GeneralName:
-    try:
-        return x509.IPAddress(ipaddress.ip_address(host))
-    except ValueError:
-        return x509.DNSName(host)
 
 
 def _unexpired(bundle: bytes, now: dt.datetime) -> bytes:

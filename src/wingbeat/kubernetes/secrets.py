@@ -19,6 +19,7 @@ import msgspec
 from wingbeat.kubernetes.client import ApiError, Client, Resource
 from wingbeat.kubernetes.watching import list_pages
 from wingbeat.resources import ActionId
+from wingbeat.resources.ids import secret_names
 
 SECRETS = Resource("", "v1", "secrets")
 ORG = "flyte"
@@ -58,9 +59,8 @@ def data_key(scope: Scope, name: str) -> str:
 
 
 def lookups(project: str, domain: str, key: str, group: str = "") -> list[tuple[Scope, str]]:
-    """Where a task's secret may be, in order. Here secrets have no groups: that of a key in a group is called
-    `<group>_<key>`, or just as the key."""
-    names = (f"{group}_{key}", key) if group else (key,)
+    """Where a task's secret may be, in order."""
+    names = secret_names(group, key)
     return [(scope, name) for name in names for scope in (Scope(project, domain), Scope("", domain), Scope())]
 
 

@@ -76,16 +76,6 @@ def _encoded(lines: Iterable[tuple[dt.datetime, str]]) -> bytes:
     return "".join(f"{int(at.timestamp() * 1e6)} U {text}\n" for at, text in lines).encode(errors="replace")
 
 
-def read_log(path: str | Path) -> Iterator[LogLine]:
-    """Every line that is there now, oldest first, in bounded memory."""
-    reader = _Reader(Path(path))
-    try:
-        while lines := reader.read():
-            yield from lines
-    finally:
-        reader.close()
-
-
 def tail_log(path: str | Path, count: int, *, most_bytes: int = BLOCK) -> list[LogLine]:
     """About the last `count` lines that are there now, oldest first, from the last `most_bytes` of the log."""
     chunks: list[bytes] = []

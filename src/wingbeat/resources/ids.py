@@ -66,3 +66,8 @@ class TaskId(msgspec.Struct, frozen=True, order=True, gc=False):
     domain: str
     name: str
     version: str
+
+
+def secret_names(group: str, key: str) -> tuple[str, ...]:
+    """The names under which a task's secret is looked up, in order. Stored secrets have no groups."""
+    return (f"{group}_{key}", key) if group else (key,)

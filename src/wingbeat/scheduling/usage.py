@@ -8,6 +8,7 @@ import msgspec
 
 from wingbeat.scheduling.claims import RESOURCES, Amount, Claim
 from wingbeat.scheduling.limits import Limit, SlotLimit
+from wingbeat.sdk.words import size_text
 
 _SLACK = 1e-9  # rounding in sums of fractional CPUs
 
@@ -114,8 +115,5 @@ def count(value: float, unit: str) -> str:
 
 
 def size(value: int) -> str:
-    """A number of bytes, for messages."""
-    for unit, factor in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
-        if value >= factor:
-            return f"{value / factor:.4g} {unit}"
-    return f"{value} bytes"
+    """With a digit more than usual, since messages compare sizes."""
+    return size_text(value, digits=4)

@@ -16,6 +16,7 @@ from wingbeat.engine import EngineState, task_facts
 from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.execution.credentials import Workload
 from wingbeat.resources import ROOT_ACTION, ActionId, TaskAction
+from wingbeat.resources.ids import secret_names
 from wingbeat.resources.taskaction import ANNOTATION_RAW_DATA_PREFIX, ANNOTATION_RUN_START_TIME, ANNOTATION_SHARD_KEY
 from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE, folder_of
 from wingbeat.storage import access_variables
@@ -25,14 +26,13 @@ NAMESPACE = "flyte"
 
 
 class TaskSecrets:
-    """Secrets as tasks see them: those of the project, then of the domain, then the global ones. Here secrets have no
-    groups: that of a key in a group is called `<group>_<key>`, or just as the key."""
+    """Secrets as tasks see them: those of the project, then of the domain, then the global ones."""
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
 
     async def value(self, id: ActionId, group: str, key: str) -> bytes | None:
-        for name in (f"{group}_{key}", key) if group else (key,):
+        for name in secret_names(group, key):
             with contextlib.suppress(Missing):
                 return await self._vault.resolve(id.org, id.project, id.domain, name)
         return None

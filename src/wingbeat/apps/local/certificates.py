@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime as dt
-import ipaddress
 import logging
 import os
 import ssl
@@ -13,9 +12,10 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from wingbeat.apps.local.dataplane import Ingress, Route, app_names, machine_names
+from wingbeat.certificates import builder, common_name, general_name, key_pem, new_key, pem, self_signed
 from wingbeat.text import read_text
 
 AUTHORITY = "authority.pem"
@@ -55,24 +55,24 @@ class Authority:
     def certificate(self, names: Iterable[str], now: dt.datetime) -> tuple[str, str]:
         """Chain and key for these host names and addresses, as PEM texts."""
         authority, signer = self._load(now)
-        key = ec.generate_private_key(ec.SECP256R1())
+        key = new_key()
         names = sorted(set(names))
         leaf = (
-            _builder(_name(names[0][:64]), authority.subject, key, now, LEAF_DAYS)
-            .add_extension(x509.SubjectAlternativeName([_general_name(name) for name in names]), critical=False)
+            builder(common_name(names[0][:64]), authority.subject, key, *_validity(now, LEAF_DAYS))
+            .add_extension(x509.SubjectAlternativeName([general_name(name) for name in names]), critical=False)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False)
             .sign(signer, hashes.SHA256())
         )
-        return _pem(leaf) + _pem(authority), _pem_key(key)
+        return pem(leaf) + pem(authority), key_pem(key)
 
     def _load(self, now: dt.datetime) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
         """Clients trust the authority's name and key, so neither is ever replaced. Raises CertificateError."""
         file, authority = self._key_path, None
         try:
             if not file.exists() and not self.path.exists():
-                _write(file, _pem_key(ec.generate_private_key(ec.SECP256R1())), 0o600)
+                _write(file, key_pem(new_key()), 0o600)
             key = serialization.load_pem_private_key(read_text(file).encode(), None)
             if not isinstance(key, ec.EllipticCurvePrivateKey):
                 raise ValueError("it is not an elliptic curve key")
@@ -93,12 +93,12 @@ class Authority:
     def _renew(
         self, key: ec.EllipticCurvePrivateKey, old: x509.Certificate | None, now: dt.datetime
     ) -> x509.Certificate:
-        subject = old.subject if old else _name("Wingbeat on this computer")
+        subject = old.subject if old else common_name("Wingbeat on this computer")
         usage = dict.fromkeys(
             ("digital_signature", "content_commitment", "key_encipherment", "data_encipherment", "key_agreement"), False
         )
         authority = (
-            _builder(subject, subject, key, now, AUTHORITY_DAYS)
+            builder(subject, subject, key, *_validity(now, AUTHORITY_DAYS))
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
             .add_extension(
@@ -108,13 +108,13 @@ class Authority:
             .sign(key, hashes.SHA256())
         )
         if old and old.not_valid_before_utc <= now:
-            _write(self.path.with_name(PREVIOUS_AUTHORITY), _pem(old), 0o644)
+            _write(self.path.with_name(PREVIOUS_AUTHORITY), pem(old), 0o644)
             logging.getLogger(__name__).warning(
                 "renewed the local CA %s with the same key; clients need the new file by %s",
                 self.path,
                 old.not_valid_after_utc.date(),
             )
-        _write(self.path, _pem(authority), 0o644)
+        _write(self.path, pem(authority), 0o644)
         return authority
 
 
@@ -139,28 +139,12 @@ class Certificates:
 def keep_self_signed(path: Path, name: str) -> str:
     """A certificate and its key as one PEM text, for peers that all have it. It is created once, for 100 years."""
     if not path.exists():
-        key, now = ec.generate_private_key(ec.SECP256R1()), dt.datetime.now(dt.UTC)
-        certificate = _builder(_name(name), _name(name), key, now, 100 * 365).sign(key, hashes.SHA256())
-        _write(path, _pem(certificate) + _pem_key(key), 0o600)
+        _write(path, "".join(self_signed(name, *_validity(dt.datetime.now(dt.UTC), 100 * 365))), 0o600)
     return path.read_text()
 
 
-def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, now: dt.datetime, days: int
-) -> x509.CertificateBuilder:
-    return (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(issuer)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(now - dt.timedelta(days=1))
-        .not_valid_after(now + dt.timedelta(days=days - 1))
-    )
-
-
-def _name(common_name: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+def _validity(now: dt.datetime, days: int) -> tuple[dt.datetime, dt.datetime]:
+    return now - dt.timedelta(days=1), now + dt.timedelta(days=days - 1)
 
 
 def _write(path: Path, text: str, mode: int) -> None:
@@ -172,19 +156,3 @@ def _write(path: Path, text: str, mode: int) -> None:
         file.flush()
         os.fsync(file.fileno())
     new.replace(path)
-
-
-def _general_name(name: str) -> x509.GeneralName:
-    try:
-        return x509.IPAddress(ipaddress.ip_address(name.strip("[]")))
-    except ValueError:
-        return x509.DNSName(name)
-
-
-def _pem(certificate: x509.Certificate) -> str:
-    return certificate.public_bytes(serialization.Encoding.PEM).decode()
-
-
-def _pem_key(key: ec.EllipticCurvePrivateKey) -> str:
-    plain = serialization.NoEncryption()
-    return key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, plain).decode()

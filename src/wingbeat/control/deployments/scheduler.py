@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
 from itertools import islice
 from typing import Any, Protocol
@@ -85,11 +85,6 @@ def scheduled_run(key: Key, due: dt.datetime, run: str) -> Any:
         source=RunSource.RUN_SOURCE_SCHEDULE_TRIGGER,
         run_start_time=timestamp(due),
     )
-
-
-async def fire(db: Database, key: Key, at: dt.datetime, start: Callable[[], Awaitable[Any]]) -> bool:
-    """`Ticks.fire` for released callers."""
-    return await Ticks(db).fire(key, at, "", start)
 
 
 class Scheduler:

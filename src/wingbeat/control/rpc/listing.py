@@ -163,11 +163,6 @@ class Table:
             chosen.append(SortKey(sql, str if read is str else int, each.direction == Sort.DESCENDING, nullable=True))
         return page_of(request, [*(chosen or default), *identity])
 
-    def order(self, request: Any, default: str, tiebreak: str) -> str:
-        """For released callers; use `page`."""
-        chosen = [self._column(s.key)[0] + (" DESC" if s.direction == Sort.DESCENDING else "") for s in sorts(request)]
-        return ", ".join([*(chosen or [default]), tiebreak])
-
     def _column(self, field: str) -> tuple[str, Reader]:
         if field not in self._columns:
             raise InvalidRequest(f"unknown field {field!r}; available: {', '.join(sorted(self._columns))}")

@@ -34,6 +34,7 @@ from wingbeat.database import Database
 from wingbeat.database.paging import UNLIMITED, Page, SortKey
 from wingbeat.database.times import from_micros
 from wingbeat.resources import RunId, normalize_org
+from wingbeat.resources.ids import secret_names
 from wingbeat.sdk import advice
 from wingbeat.storage.keyfile import load_key
 
@@ -169,7 +170,7 @@ class Vault:
 
     async def current(self, run: RunId, group: str, key: str) -> bytes | None:
         """What a task of the run gets for a secret. None if that task fails instead."""
-        for name in filter(_NAME.fullmatch, (f"{group}_{key}", key) if group else (key,)):
+        for name in filter(_NAME.fullmatch, secret_names(group, key)):
             with contextlib.suppress(Missing, KeyUnusable):
                 return await self.resolve(run.org, run.project, run.domain, name)
         return None

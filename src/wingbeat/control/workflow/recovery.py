@@ -350,34 +350,6 @@ class Recovery:
             if len(self._reported) > REMEMBERED_RUNS:
                 self._reported.popitem(last=False)
 
-    async def traces(self, id: ActionId, where: str, run_spec: Any = None) -> list[ActionRecord]:
-        """Records for the traces that succeeded below the namesakes of the action `id`. Their names derive from its
-        name, so those of other counterparts are of no use. `run_spec` is needed before the run has a record.
-
-        It is for released callers; the server decides each trace in `take_trace`."""
-        if not (places := [each for each in _places(id, where) if each.action == id.action]):
-            return []
-        stored = (await self._root(id)).run_spec if run_spec is None else run_spec.SerializeToString()
-        old = {each.id.action: each for place in reversed(places) for each in await self._records.children(place)}
-        at = now()
-        return [
-            msgspec.structs.replace(
-                record,
-                id=id.run_id.action(name),
-                phase=ActionPhase.RECOVERED,
-                recovered_from=result_of(record),
-                created_at=at,
-                started_at=at,
-                ended_at=at,
-                updated_at=at,
-            )
-            for name, record in old.items()
-            if record.action_type == ActionType.TRACE
-            and record.phase in wire.SUCCESS_PHASES
-            and record.output_uri
-            and name not in plan_of(stored).forced
-        ]
-
     async def _root(self, id: ActionId) -> ActionRecord:
         return await self._records.get(id.run_id.action(ROOT_ACTION))
 

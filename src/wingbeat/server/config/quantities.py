@@ -8,6 +8,7 @@ from typing import Any
 
 from wingbeat.plugins.common.quantities import NUMBER_AND_UNIT
 from wingbeat.plugins.common.quantities import parse_seconds as parse_seconds
+from wingbeat.sdk.words import exact_span
 
 _SIZES = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "mi": 2**20, "gi": 2**30, "ti": 2**40}
 _QUEUE = re.compile(r"([^=]+)=([0-9]+)(?::(-?[0-9]+))?")
@@ -113,15 +114,6 @@ def parse_mail_server(url: str) -> str:
 
 def describe_duration(seconds: float) -> str:
     """In the largest unit that divides it: `30 days`, `90 seconds`."""
-    units = ((86400, "day"), (3600, "hour"), (60, "minute"))
-    size, unit = next((each for each in units if seconds and seconds % each[0] == 0), (1, "second"))
-    return f"{seconds / size:.15g} {unit}{'' if seconds == size else 's'}"
-
-
-def format_size(size: float) -> str:
-    """A size in bytes for people, with three digits or fewer."""
-    for unit in ("B", "KiB", "MiB", "GiB"):
-        if size < 1000 or unit == "GiB":
-            return f"{size:.0f} {unit}" if size >= 100 or unit == "B" else f"{size:.1f} {unit}"
-        size /= 1024
-    raise AssertionError
+    number, unit = exact_span(seconds).split()
+    word = {"d": "day", "h": "hour", "min": "minute", "s": "second"}[unit]
+    return f"{number} {word}" if number == "1" else f"{number} {word}s"

@@ -8,7 +8,7 @@ import shutil
 from pathlib import Path
 
 from wingbeat.sdk import advice
-from wingbeat.server.config.quantities import format_size
+from wingbeat.sdk.words import size_text
 
 NAME = "reserve"
 SIZE = 32 << 20
@@ -61,7 +61,7 @@ def shared_disk_problem(folder: Path) -> str:
     if disk.f_favail < min(LOW_INODES, disk.f_files // 10):
         left = f"room for {disk.f_favail:,} more files"
     elif (free := disk.f_bavail * disk.f_frsize) < min(LOW, disk.f_blocks * disk.f_frsize // 10):
-        left = f"{format_size(free)} free"
+        left = f"{size_text(free)} free"
     else:
         return ""
     return f"the file system of slurm_folder has {left}; `wingbeat usage` shows what takes the room; {advice.PRUNE()}"
@@ -74,5 +74,5 @@ def disk_problem(folder: Path) -> str:
         return ""
     return (
         f"the disk of the data folder is {'full' if disk.free < 4 * ROOM else 'nearly full'} "
-        f"({format_size(disk.free)} free); `wingbeat usage` shows what takes the room; {advice.PRUNE()}"
+        f"({size_text(disk.free)} free); `wingbeat usage` shows what takes the room; {advice.PRUNE()}"
     )

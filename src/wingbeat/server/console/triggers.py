@@ -23,6 +23,7 @@ from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
 from wingbeat.database.times import from_micros, optional_time
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.sdk.words import exact_span
 from wingbeat.server.console.query import TicksQuery, TriggersQuery
 
 Name = Annotated[str, msgspec.Meta(pattern=r"^[^\x00]+$")]
@@ -122,14 +123,8 @@ def _describe(automation: Any, schedule: Schedule | None) -> str:
     if isinstance(schedule, Cron):
         return f"{automation.schedule.cron.expression or automation.schedule.cron_expression} ({schedule.zone})"
     if isinstance(schedule, Every):
-        return f"every {_interval(schedule.seconds)}"
+        return f"every {exact_span(int(schedule.seconds))}"
     return f"new version of {automation.artifact.artifact_name}" if automation.HasField("artifact") else "on demand"
-
-
-def _interval(seconds: float) -> str:
-    """In the largest unit that is exact."""
-    unit, size = next(each for each in (("d", 86400), ("h", 3600), ("min", 60), ("s", 1)) if not int(seconds) % each[1])
-    return f"{int(seconds) // size} {unit}"
 
 
 def _upcoming(schedule: Schedule) -> list[dt.datetime]:

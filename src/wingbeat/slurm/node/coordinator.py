@@ -26,10 +26,8 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
 
+from wingbeat.certificates import self_signed
 from wingbeat.sdk.ports import notice_silence
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.client import JobClient
@@ -226,14 +224,10 @@ class Coordinator(JobClient):
 
 def _new_certificate(folder: Path) -> tuple[ssl.SSLContext, str]:
     """For this job alone. Returns the context that presents it, and its public part."""
-    key, now = ec.generate_private_key(ec.SECP256R1()), dt.datetime.now(dt.UTC)
-    name, day = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, protocol.SERVER_NAME)]), dt.timedelta(days=1)
-    builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), now - day, now + day)
-    builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(protocol.SERVER_NAME)]), critical=False)
-    pem = serialization.Encoding.PEM
-    public = builder.sign(key, hashes.SHA256()).public_bytes(pem)
+    now, day = dt.datetime.now(dt.UTC), dt.timedelta(days=1)
+    public, key = self_signed(protocol.SERVER_NAME, now - day, now + day, hosts=[protocol.SERVER_NAME])
     file, context = folder / "job.pem", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    file.write_bytes(public + key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
+    file.write_text(public + key)
     context.load_cert_chain(file)
     file.unlink()
-    return context, public.decode()
+    return context, public
