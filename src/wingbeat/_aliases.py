@@ -157,6 +157,7 @@ _NAME_MOVES = (
     ("plugins.process.specs", "plugins.attempt.description", "enforced_memory_limit memory_limit resources"),
     ("plugins.process.specs", "plugins.common.tokens", "launch_token"),
     ("plugins.reusable.warm", "plugins.attempt.description", "ACTION_VARIABLES"),
+    ("plugins.state", "_legacy.plugin_state", "Migrating"),
     ("resources.taskaction", "_legacy.helpers", "to_builtins"),
     ("sdk.worker", "_legacy.helpers", "can_run"),
     ("sdk.worker", "sdk.reusable.execution", "KINDS CommandLine follow_attempts follow_threads repeat_names"),

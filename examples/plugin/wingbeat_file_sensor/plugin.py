@@ -6,17 +6,16 @@ from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 
 from wingbeat.execution import TaskExecutionContext
-from wingbeat.plugins import PermanentPluginError, Transition
+from wingbeat.plugins import BasePlugin, PermanentPluginError, Transition
 from wingbeat.plugins.loading import CommonServices
 from wingbeat.resources import PluginPhase
 
 POLL_SECONDS = 1.0
 
 
-class FileSensorPlugin:
+class FileSensorPlugin(BasePlugin):
     id = "file-sensor"
     task_types = ("file-sensor",)
-    state_version = 1
 
     def __init__(self, services: CommonServices) -> None:
         self._storage = services.storage
@@ -46,12 +45,6 @@ class FileSensorPlugin:
             # A retry would not help, so fail permanently.
             raise PermanentPluginError("BadPath", f"{context.id}: {values.get('path')!r} must be an absolute path")
         return values["path"]
-
-    async def abort(self, context: TaskExecutionContext) -> None:
-        """Nothing runs."""
-
-    async def finalize(self, context: TaskExecutionContext) -> None:
-        """Nothing is held."""
 
 
 def make(services: CommonServices) -> FileSensorPlugin:

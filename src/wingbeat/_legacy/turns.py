@@ -45,13 +45,12 @@ class InTurn:
 
     @property
     def lookahead(self) -> int:
-        return getattr(self._plugin, "lookahead", 0)
+        return self._plugin.lookahead
 
     def resume(self, context: TaskExecutionContext) -> None:
         if _had_turn(context):
             self._turns.ask(_turn(context), had=True)
-        if self._plugin.resume is not None:
-            self._plugin.resume(_seen(context))
+        self._plugin.resume(_seen(context))
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         turn = _turn(context)

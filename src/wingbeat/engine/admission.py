@@ -23,8 +23,7 @@ from wingbeat.engine.state import NO_SLOT, EngineState, read_state
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.flyte_state import read_kubernetes_state
 from wingbeat.execution.gob import BadGob
-from wingbeat.plugins import Plugin, Transition
-from wingbeat.plugins.state import Current
+from wingbeat.plugins import BasePlugin, Transition
 from wingbeat.resources import ActionId, ActionPhase, PluginPhase, Reason, RunId, TaskAction
 from wingbeat.resources.taskaction import (
     ANNOTATION_AWAITS,
@@ -98,10 +97,10 @@ class Admission:
         self._stalls.stop()
         self._end_head_start()
 
-    def adopt(self, action: TaskAction, plugin: Plugin, context: Callable[[], TaskExecutionContext | None]) -> bool:
+    def adopt(self, action: TaskAction, plugin: BasePlugin, context: Callable[[], TaskExecutionContext | None]) -> bool:
         """Count an action that an earlier engine has admitted, even above a limit. Returns whether it is one."""
         if admitted := self._has_slot(action, state := read_state(action)):
-            self.acquire(action, state, plugin, context() if _names_capacities(plugin) else None)
+            self.acquire(action, state, plugin, None if plugin.uses_machine else context())
         return admitted
 
     def reconciled(self, id: ActionId) -> None:
@@ -191,13 +190,13 @@ class Admission:
     # -- concurrency slots -------------------------------------------------------------------------------------------
 
     def acquire(
-        self, action: TaskAction, state: EngineState, plugin: Plugin, context: TaskExecutionContext | None = None
+        self, action: TaskAction, state: EngineState, plugin: BasePlugin, context: TaskExecutionContext | None = None
     ) -> str:
         """Queue for the slot of the action's current launch. Returns why it must wait; empty once it may go on."""
-        if _uses_machine(plugin) or (self._stalls.is_withheld(action.id) and self._has_slot(action, state)):
+        if plugin.uses_machine or (self._stalls.is_withheld(action.id) and self._has_slot(action, state)):
             return ""  # Its launch claims the slot together with its resources, or has ended.
         request = _request(action, state)
-        if context is not None and isinstance(plugin, Current) and plugin.names_capacities:
+        if context is not None:
             phase = PluginPhase.of_wire_name(action.status.plugin_phase)
             scheduled = phase not in _PENDING and state.plugin is not None
             capacities = () if scheduled else plugin.capacities(context)
@@ -222,12 +221,12 @@ class Admission:
         may_launch = self._backend.record_slots or state.plugin is not None
         return may_launch and self.is_limited(action) and not self._has_slot(action, state)
 
-    def observe(self, id: ActionId, plugin: Plugin, transition: Transition, paused: str) -> bool:
+    def observe(self, id: ActionId, plugin: BasePlugin, transition: Transition, paused: str) -> bool:
         """Take in a plugin's report. Returns whether the action gave up its slot: to wait for the pause `paused`, or
         because the plugin has put it back."""
         if transition.phase not in _PENDING:
             self._slots.scheduled(id)
-        elif paused and transition.reason == paused and not (_uses_machine(plugin) or self._slots.has_launches(id)):
+        elif paused and transition.reason == paused and not (plugin.uses_machine or self._slots.has_launches(id)):
             self._slots.put_back(id)
             return True
         return self._slots.is_queued(id)
@@ -312,14 +311,6 @@ class Admission:
         self.waits.declare(id, "suspension", (ActionId(id.org, *parts) for parts in runs))
         if runs:
             self.admit()  # An ancestor may now lend its GPUs to those runs.
-
-
-def _uses_machine(plugin: Plugin) -> bool:
-    return getattr(plugin, "uses_machine", False)
-
-
-def _names_capacities(plugin: Plugin) -> bool:
-    return isinstance(plugin, Current) and plugin.names_capacities
 
 
 def _number(action: TaskAction, annotation: str) -> int:

@@ -21,9 +21,8 @@ from wingbeat.engine.facts import parse_template
 from wingbeat.engine.state import EngineState, read_state
 from wingbeat.engine.timeouts import late_success
 from wingbeat.execution import TaskExecutionContext
-from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
+from wingbeat.plugins import BasePlugin, PermanentPluginError, PluginRegistry, Transition
 from wingbeat.plugins.attempt.memory import memory_retry
-from wingbeat.plugins.state import Current
 from wingbeat.plugins.validation import validated
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, TaskAction
 from wingbeat.storage import Storage, StorageUnavailable
@@ -41,7 +40,7 @@ Mask = Callable[[TaskExecutionContext], Coroutine[Any, Any, Callable[[str], str]
 class Workload(msgspec.Struct):
     """What runs for one attempt: its plugin, and the context that the plugin is called with."""
 
-    plugin: Plugin
+    plugin: BasePlugin
     context: TaskExecutionContext
 
     async def finalize(self) -> None:
@@ -75,7 +74,7 @@ class Workloads:
         self.registry, self._context, self._mask = registry, context, mask
         self._timeout, self._kill_timeout = CallTimeout(timeout), kill_timeout
 
-    def plugin_of(self, action: TaskAction, state: EngineState) -> Current | None:
+    def plugin_of(self, action: TaskAction, state: EngineState) -> BasePlugin | None:
         return None if action.is_condition else self.registry.for_action(action, state.plugin)
 
     def of(self, action: TaskAction, state: EngineState, now: dt.datetime) -> Workload | None:
@@ -97,10 +96,9 @@ class Workloads:
 
     def resume(self, action: TaskAction, now: dt.datetime) -> None:
         plugin = self.plugin_of(action, state := read_state(action))
-        resume = plugin.resume if plugin is not None and state.suspended is None else None
-        if resume is not None and (context := self.context_of(action, now)):
+        if plugin is not None and state.suspended is None and (context := self.context_of(action, now)):
             with contextlib.suppress(ValueError):
-                resume(context)
+                plugin.resume(context)
 
     async def handle(self, workload: Workload) -> Transition:
         """The plugin's report, with the task's secrets masked in its error and reasons. An exception of the plugin is a
@@ -121,7 +119,7 @@ class Workloads:
                 message = f"plugin {plugin.id} timed out after {self._timeout.seconds:g} s"
             info = ErrorInfo(message, code="PluginError", kind=ErrorKind.SYSTEM)
             return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=info)
-        if transition.error is None and not ((transition.reason or transition.reasons) and _has_foreign_text(plugin)):
+        if transition.error is None and not ((transition.reason or transition.reasons) and plugin.has_foreign_text):
             return transition
         hide = await self._masking(context)
         return transition if hide is None else _masked(transition, hide)
@@ -162,12 +160,6 @@ class Workloads:
         task = asyncio.current_task()
         assert task is not None
         return self._timeout.wait(call, task)
-
-
-def _has_foreign_text(plugin: Plugin) -> bool:
-    """Our own reasons quote no secret, and reading a task's secrets can cost requests in each reconcile."""
-    wrapped = plugin.plugin if isinstance(plugin, Current) else plugin
-    return plugin.id == "connector" or not type(wrapped).__module__.startswith("wingbeat.")
 
 
 def _masked(transition: Transition, hide: Callable[[str], str]) -> Transition:

@@ -77,7 +77,10 @@ class Transition(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Plugin(Protocol):
-    """Runs the attempts of some task types. The engine calls it, and persists its state between calls."""
+    """Runs the attempts of some task types. The engine calls it, and persists its state between calls.
+
+    These are the required members. `BasePlugin` has the optional ones, with their defaults.
+    """
 
     id: str
 
@@ -86,23 +89,6 @@ class Plugin(Protocol):
         """The task types that this plugin runs by default. `*` matches every type that has no other plugin."""
 
     state_version: int
-
-    # Optional members:
-    #
-    # `lookahead: int` limits how many pending actions with the same run, task, queue and depth are passed to `handle`
-    # at a time. It saves work for a plugin that starts them in order anyway. The default, 0, is no limit.
-    #
-    # `resume(context)` is called for each of the plugin's existing attempts when the engine starts, before any call of
-    # `handle`. Use it to rebuild counters.
-    #
-    # `uses_machine = True` declares that each attempt is exactly one `Machine.launch`. That launch then waits for the
-    # action's concurrency slot and its resources together, and the engine does not wait for the slot first.
-    #
-    # `capacities(context)` and `lasting_capacities(context)` name capacities of the engine's budget that the action
-    # needs along with its concurrency slot: until it has left the pending phases, or until its launch ends.
-    #
-    # `alternative_to`, the id of another plugin, with `accepts(action, state)`: this plugin runs those of the other's
-    # actions that it accepts. Once an attempt has a state, the result must not change.
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         """Reconcile the attempt once: observe it, take at most one idempotent step, and return its status. An exception

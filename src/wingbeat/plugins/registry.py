@@ -23,14 +23,8 @@ class PluginRegistry:
     def __init__(self, plugins: Iterable[Plugin], defaults: Mapping[str, str] | None = None) -> None:
         """`defaults` maps task types to ids of plugins. Raises UnknownPlugin."""
         self._plugins = tuple(Current(plugin) for plugin in plugins)
-        self._fallbacks = {
-            name: each for each in reversed(self._plugins) for name in getattr(each.plugin, "fallback_types", ())
-        }
-        self._alternatives = {
-            id: (each, each.plugin.accepts)  # type: ignore[attr-defined]
-            for each in self._plugins
-            if (id := getattr(each.plugin, "alternative_to", ""))
-        }
+        self._fallbacks = {name: each for each in reversed(self._plugins) for name in each.fallback_types}
+        self._alternatives = {each.alternative_to: each for each in self._plugins if each.alternative_to}
         by_id = {plugin.id: plugin for plugin in self._plugins}
         for task_type, id in (defaults or {}).items():
             if id not in by_id:
@@ -55,9 +49,9 @@ class PluginRegistry:
     def for_action(self, action: TaskAction, state: dict[str, Any] | None) -> Current | None:
         """The plugin of its task type, or that one's alternative. `state` is the plugin state of its attempt."""
         plugin = self.resolve(action.spec.task_type)
-        if plugin is not None and plugin.id in self._alternatives:
-            alternative, accepts = self._alternatives[plugin.id]
-            return alternative if accepts(action, state) else plugin
+        alternative = self._alternatives.get(plugin.id) if plugin is not None else None
+        if alternative is not None and alternative.accepts(action, state):
+            return alternative
         return plugin
 
     @property

@@ -1,29 +1,25 @@
 """States that outlive the version of the plugin that wrote them.
 
 Every state says its version as `v` (1 where it says none). A plugin that changes what it keeps raises its
-`state_version` and gets a method `migrate(state, version)`, which makes the next version of a state of `version`. It
+`state_version` and overrides `migrate(state, version)`, which makes the next version of a state of `version`. It
 then never sees an old one. A state of a newer version than the plugin is not guessed at: the attempt waits for the
 version that wrote it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
-from typing import Any, Protocol, runtime_checkable
+import contextlib
+from collections.abc import Hashable
+from typing import Any
 
 import msgspec
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.base import PluginWrapper, with_defaults
 from wingbeat.plugins.protocol import Plugin, Transition
 from wingbeat.resources import PluginPhase
 
 RECHECK_SECONDS = 30.0
-
-
-@runtime_checkable
-class Migrating(Protocol):
-    def migrate(self, state: dict[str, Any], version: int) -> dict[str, Any]:
-        """The state of `version` as that of `version + 1`. Pure."""
 
 
 class NewerState(Exception):
@@ -40,53 +36,52 @@ def current_state(plugin: Plugin, state: dict[str, Any] | None) -> dict[str, Any
             f"the state of this attempt was written by a newer version of the plugin {plugin.id} (state version "
             f"{version}, this one supports {plugin.state_version}); run the newer version"
         )
-    while version < plugin.state_version and isinstance(plugin, Migrating):
-        state = {**plugin.migrate(state, version), "v": version + 1}
-        version += 1
+    for old in range(version, plugin.state_version):
+        migrated = with_defaults(plugin).migrate(state, old)
+        if migrated is None:
+            break
+        state = {**migrated, "v": old + 1}
     return state
 
 
-class Current:
-    """A plugin that only sees states of its own version."""
+class Current(PluginWrapper):
+    """Migrates the state in each context before the plugin gets it. The registry wraps every plugin in it, outermost.
 
-    def __init__(self, plugin: Plugin) -> None:
-        self.plugin = plugin
-        self.id = plugin.id
-        self.state_version = plugin.state_version
-        self.uses_machine: bool = getattr(plugin, "uses_machine", False)
-        self.names_capacities = hasattr(plugin, "capacities") or hasattr(plugin, "lasting_capacities")
+    The plugin is never called with the state of a newer version. Such an attempt waits, and cannot be aborted.
+    """
 
-    @property
-    def task_types(self) -> tuple[str, ...]:
-        return self.plugin.task_types
-
-    @property
-    def lookahead(self) -> int:
-        return getattr(self.plugin, "lookahead", 0)
-
-    @property
-    def resume(self) -> Callable[[TaskExecutionContext], None] | None:
-        return getattr(self.plugin, "resume", None)
-
-    def capacities(self, context: TaskExecutionContext) -> tuple[Hashable, ...]:
-        return tuple(hook(context)) if (hook := getattr(self.plugin, "capacities", None)) else ()
-
-    def lasting_capacities(self, context: TaskExecutionContext) -> tuple[Hashable, ...]:
-        return tuple(hook(context)) if (hook := getattr(self.plugin, "lasting_capacities", None)) else ()
-
-    def _seen(self, context: TaskExecutionContext) -> TaskExecutionContext:
-        state = current_state(self.plugin, context.state)
+    def _migrated(self, context: TaskExecutionContext) -> TaskExecutionContext:
+        state = current_state(self._inner, context.state)
         return context if state is context.state else msgspec.structs.replace(context, state=state)
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         try:
-            seen = self._seen(context)
+            migrated = self._migrated(context)
         except NewerState as error:
             return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=str(error), check_after=RECHECK_SECONDS)
-        return await self.plugin.handle(seen)
+        return await self.plugin.handle(migrated)
 
     async def abort(self, context: TaskExecutionContext) -> None:
-        await self.plugin.abort(self._seen(context))
+        await super().abort(self._migrated(context))
 
     async def finalize(self, context: TaskExecutionContext) -> None:
-        await self.plugin.finalize(self._seen(context))
+        await super().finalize(self._migrated(context))
+
+    def resume(self, context: TaskExecutionContext) -> None:
+        if migrated := self._migrated_if_possible(context):
+            super().resume(migrated)
+
+    def capacities(self, context: TaskExecutionContext) -> tuple[Hashable, ...]:
+        migrated = self._migrated_if_possible(context)
+        return super().capacities(migrated) if migrated else ()
+
+    def lasting_capacities(self, context: TaskExecutionContext) -> tuple[Hashable, ...]:
+        migrated = self._migrated_if_possible(context)
+        return super().lasting_capacities(migrated) if migrated else ()
+
+    def _migrated_if_possible(self, context: TaskExecutionContext) -> TaskExecutionContext | None:
+        """None if the state is newer or `migrate` fails. `handle` reports both, and neither may keep the engine from
+        starting."""
+        with contextlib.suppress(Exception):
+            return self._migrated(context)
+        return None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable, Iterable
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any
 
@@ -17,6 +17,7 @@ from wingbeat.images.resolve import BUILDER
 from wingbeat.machine import LaunchError, LaunchSpec
 from wingbeat.machine.protocol import BatchJob
 from wingbeat.plugins.attempt.pods import Pod, pod_of
+from wingbeat.plugins.base import PluginWrapper
 from wingbeat.plugins.process.frameworks import LocalJob, local_job
 from wingbeat.plugins.protocol import PermanentPluginError, Plugin, Transition
 from wingbeat.resources import Reason, TaskAction
@@ -43,10 +44,15 @@ _TOO_LARGE = re.compile(r"node configuration is not available|can not be satisfi
 """What Slurm says of a job that no node can hold."""
 
 
-class OnSlurm:
-    """Takes over the actions of Slurm queues from the plugin with the id of `inner`, and serves `task_types`."""
+class OnSlurm(PluginWrapper):
+    """Takes over the actions of Slurm queues from the plugin with the id of `inner`, and serves `task_types`.
 
-    lookahead = 256
+    `inner` is a second instance of that plugin, which launches on `machine`. An attempt whose state has the key `slurm`
+    belongs to this plugin, whatever the settings say later.
+    """
+
+    state_keys = (_PLACEMENT,)
+    task_types: tuple[str, ...] = ()
 
     def __init__(
         self,
@@ -58,10 +64,12 @@ class OnSlurm:
         apptainer: bool = False,
     ) -> None:
         """`node` is the budget in which the engine admits the actions."""
+        super().__init__(inner)
         self.id, self.alternative_to = f"slurm-{inner.id}", inner.id
-        self.state_version = inner.state_version
-        self.task_types = tuple(task_types)
-        self._inner, self._machine, self._node, self._apptainer = inner, machine, node, apptainer
+        self.task_types, self.fallback_types = tuple(task_types), ()
+        self.lookahead = 256
+        self.uses_machine = False  # A job's claim is in another budget, so the engine takes the concurrency slot.
+        self._machine, self._node, self._apptainer = machine, node, apptainer
 
     def accepts(self, action: TaskAction, state: dict[str, Any] | None) -> bool:
         if state is not None:
@@ -75,9 +83,6 @@ class OnSlurm:
         # Images are built on the server's node, since others may have no internet.
         return pod.container.image != BUILDER and (pod.requests_resources or not unknown)
 
-    def capacities(self, context: TaskExecutionContext) -> tuple[Hashable, ...]:
-        return self._inner.capacities(context) if hasattr(self._inner, "capacities") else ()
-
     async def handle(self, context: TaskExecutionContext) -> Transition:
         if context.paused and context.state:
             # A held job keeps its slot in the queue. That delays other runs, unless the pause covers them too.
@@ -85,7 +90,7 @@ class OnSlurm:
             in_the_way = node.limits(queue, 0) and not node.pauses.covering("", node.queue_name(queue))
             self._machine.withdraw(context.state.get("token", ""), from_slurm=in_the_way)
         context = with_apptainer(context) if self._apptainer else context
-        transition = _explain_size(context, await self._inner.handle(with_command(context)))
+        transition = _explain_size(context, await super().handle(with_command(context)))
         before, reasons = context.state or {}, transition.reasons
         if context.state is None:
             gpu = context.template.extended_resources.gpu_accelerator
@@ -104,12 +109,6 @@ class OnSlurm:
         state = {name: value for name, value in state.items() if name != "boot"}
         state[_PLACEMENT] = placement or before.get(_PLACEMENT, "")
         return msgspec.structs.replace(transition, state=None if state == before else state, reasons=reasons)
-
-    async def abort(self, context: TaskExecutionContext) -> None:
-        await self._inner.abort(context)
-
-    async def finalize(self, context: TaskExecutionContext) -> None:
-        await self._inner.finalize(context)
 
 
 async def as_job(

@@ -33,6 +33,7 @@ from wingbeat.execution import ResourceManager, TaskExecutionContext, render
 from wingbeat.execution.flyte_state import CONNECTOR_META, read_web_state
 from wingbeat.execution.gob import BadGob
 from wingbeat.execution.variables import argument_variables
+from wingbeat.plugins.base import BasePlugin
 from wingbeat.plugins.common.secrets import Secrets, describe_missing
 from wingbeat.plugins.connector.client import UNAVAILABLE_CODES, Connector, Connectors
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
@@ -71,9 +72,9 @@ class _Poll(msgspec.Struct, kw_only=True):
     failures: int = 0
 
 
-class ConnectorPlugin:
+class ConnectorPlugin(BasePlugin):
     id = "connector"
-    state_version = 1
+    has_foreign_text = True
 
     def __init__(
         self,
@@ -98,7 +99,7 @@ class ConnectorPlugin:
         self._polls: dict[str, _Poll] = {}
 
     @property
-    def task_types(self) -> tuple[str, ...]:
+    def task_types(self) -> tuple[str, ...]:  # type: ignore[override]
         """What the servers say that they serve; anything, while one of them has not said."""
         return (*self._connectors.task_types, *(["*"] if self._connectors.silent else []))
 

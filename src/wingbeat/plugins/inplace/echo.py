@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.base import BasePlugin
 from wingbeat.plugins.inplace.inputs import read_inputs, succeed
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.storage import Storage
 
 
-class EchoPlugin:
+class EchoPlugin(BasePlugin):
     """Outputs take the input of their own name; where names differ, the first input is the first output, and so on, in
     the order of the alphabet."""
 
     id = "echo"
     task_types: tuple[str, ...] = ("echo",)
-    state_version = 1
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
@@ -30,9 +30,3 @@ class EchoPlugin:
         given = names if set(names) <= inputs.keys() else sorted(inputs)
         outputs = {name: inputs[source] for name, source in zip(names, given, strict=False)}
         return await succeed(self._storage, context, outputs)
-
-    async def abort(self, context: TaskExecutionContext) -> None:
-        """Nothing runs."""
-
-    async def finalize(self, context: TaskExecutionContext) -> None:
-        """Nothing is held."""

@@ -5,18 +5,18 @@ from __future__ import annotations
 import datetime as dt
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.base import BasePlugin
 from wingbeat.plugins.inplace.inputs import read_inputs, succeed
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase
 from wingbeat.storage import Storage
 
 
-class SleepPlugin:
+class SleepPlugin(BasePlugin):
     """The state is the moment at which it wakes, so that a restart of the server does not make it sleep again."""
 
     id = "core-sleep"
     task_types: tuple[str, ...] = ("core-sleep",)
-    state_version = 1
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
@@ -50,9 +50,3 @@ class SleepPlugin:
                 f"a sleep task takes one input, a datetime.timedelta; {context.id} has: {', '.join(inputs) or 'none'}",
             )
         return dt.timedelta(seconds=durations[0].seconds, microseconds=durations[0].nanos / 1000)
-
-    async def abort(self, context: TaskExecutionContext) -> None:
-        """Nothing runs."""
-
-    async def finalize(self, context: TaskExecutionContext) -> None:
-        """Nothing is held."""

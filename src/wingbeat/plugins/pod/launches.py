@@ -17,6 +17,7 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Resource, Unreachable
 from wingbeat.plugins.attempt.results import clear, conclude
+from wingbeat.plugins.base import BasePlugin
 from wingbeat.plugins.common.traceback import SEARCHED_LINES
 from wingbeat.plugins.container import data_config
 from wingbeat.plugins.pod import withdrawal
@@ -91,7 +92,7 @@ class Launched(Protocol):
 T = TypeVar("T", bound=Launched)
 
 
-class KubernetesPlugin(abc.ABC, Generic[T]):
+class KubernetesPlugin(BasePlugin, abc.ABC, Generic[T]):
     """A subclass says which objects there are, how one is made and what its state means."""
 
     state_version = STATE_VERSION

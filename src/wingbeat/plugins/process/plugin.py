@@ -14,6 +14,7 @@ from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessSta
 from wingbeat.machine.system.processes import boot_id
 from wingbeat.plugins.attempt.outcome import exit_outcome
 from wingbeat.plugins.attempt.pods import pod_of, with_container
+from wingbeat.plugins.base import BasePlugin
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process import editor
@@ -34,7 +35,7 @@ BUILD_RECHECK_SECONDS = 30.0
 _NOT_NOW = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
 
 
-class ProcessPlugin:
+class ProcessPlugin(BasePlugin):
     """One process (and all that it starts) for each attempt.
 
     The state is the token of the launch: persisted first, launched in the next round, looked up by it ever after.

@@ -16,6 +16,7 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import Machine, ProcessState, ProcessStatus
 from wingbeat.plugins.attempt.causes import Cause
 from wingbeat.plugins.attempt.outcome import decide, is_terminated, refusal
+from wingbeat.plugins.base import BasePlugin
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process import ProcessSettings
@@ -37,7 +38,7 @@ _FOR_AN_ACTION = ("abort", "timeout")
 """Reasons for which a worker is killed to end one of its actions."""
 
 
-class ReusablePlugin:
+class ReusablePlugin(BasePlugin):
     id = "reusable"
     task_types: tuple[str, ...] = ("actor",)
     state_version = STATE_VERSION

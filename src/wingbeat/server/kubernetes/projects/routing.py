@@ -16,6 +16,7 @@ import structlog
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Unreachable
+from wingbeat.plugins.base import PluginWrapper
 from wingbeat.plugins.operators import OperatorPlugin
 from wingbeat.plugins.pod import KubernetesPlugin
 from wingbeat.plugins.pod.problems import during_outage, with_problem
@@ -36,13 +37,15 @@ _NAMESPACE = "namespace"
 class _Tenant:
     def __init__(self, plugins: NamespacePlugins, quota: QuotaWaits) -> None:
         self.plugins, self.quota = plugins, quota
-        self.to_resume: list[TaskExecutionContext] = []
+        self.to_resume: list[tuple[str, TaskExecutionContext]] = []
+        """The attempts to resume once the namespace's pods are known, each with the id of its plugin."""
         self._ready = asyncio.Event()
 
     async def run(self) -> None:
         await self.plugins.pod.cache.synced.wait()
-        while self.to_resume and self.plugins.shared:
-            self.plugins.shared.resume(self.to_resume.pop())
+        while self.to_resume:
+            id, context = self.to_resume.pop()
+            self.plugins.by_id[id].resume(context)
         self._ready.set()
         await self.plugins.run_shared_pods()
 
@@ -104,26 +107,25 @@ class Router:
         return self._tenants[namespace]
 
 
-class Routed:
-    """A plugin in place of `home`, its counterpart in the server's namespace."""
+class Routed(PluginWrapper):
+    """Passes each attempt to `home`, the plugin of the server's namespace, or to the plugin with the same id in the
+    namespace of its project. Members that depend on no namespace, such as `migrate`, are those of `home`."""
 
-    def __init__(self, home: Any, router: Router) -> None:
+    state_keys = (_NAMESPACE,)
+
+    def __init__(self, home: KubernetesPlugin[Any], router: Router) -> None:
+        super().__init__(home)
         self._home, self._router, self._namespaces = home, router, router.namespaces
-        self.id: str = home.id
-        self.task_types: tuple[str, ...] = home.task_types
-        self.state_version: int = home.state_version
-        self.lookahead: int = getattr(home, "lookahead", 0)
 
     def resume(self, context: TaskExecutionContext) -> None:
-        if context.state and hasattr(self._home, "resume"):
-            if namespace := self._router.namespace_of(context):
-                self._router.tenant(namespace).to_resume.append(context)
-            else:
-                self._home.resume(context)
+        if not context.state:
+            return
+        if namespace := self._router.namespace_of(context):
+            self._router.tenant(namespace).to_resume.append((self.id, context))
+        else:
+            self._home.resume(context)
 
     def capacities(self, context: TaskExecutionContext) -> tuple[Hashable, ...]:
-        if not isinstance(self._home, KubernetesPlugin):
-            return ()
         if (namespace := self._router.namespace_of(context)) and not context.state:
             self._router.quota(namespace).queued(context.id)
         own = self._router.plugins_of(context.id.project) if namespace else None
@@ -132,8 +134,7 @@ class Routed:
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         if not (namespace := self._router.namespace_of(context)):
-            at_home: Transition = await self._home.handle(context)
-            return at_home
+            return await self._home.handle(context)
         try:
             transition = await self._handle(context, namespace)
         except Unreachable as error:
