@@ -71,6 +71,7 @@ ALIASES |= {"wingbeat.frames": "wingbeat.sdk.client.plugin", "wingbeat.uris": "w
 ALIASES |= {
     "wingbeat.machine.line": "wingbeat._legacy.scheduling",
     "wingbeat.machine.turns": "wingbeat._legacy.scheduling",
+    "wingbeat.scheduling.claims": "wingbeat._legacy.claims",
     "wingbeat.machine.logs": "wingbeat.logs.files",
     "wingbeat.plugins.shared_pods.lines": "wingbeat.logs.shared",
     "wingbeat.server.console.log_files": "wingbeat.logs.seek",
@@ -140,7 +141,9 @@ _NAME_MOVES = (
     ("machine", "_legacy.scheduling", "Turn Turns"),
     ("machine", "logs.files", "LogLine append_note follow_log log_files read_log remove_log tail_log write_output"),
     ("machine", "scheduling.budget", "Budget Queue size"),
-    ("machine.budget", "scheduling.budget", "NO_QUEUE Admission Amount Budget Claim Queue size"),
+    ("machine.budget", "scheduling.budget", "NO_QUEUE Admission Amount Budget Queue size"),
+    ("machine.budget", "_legacy.claims", "Claim"),
+    ("scheduling.budget", "_legacy.claims", "Claim"),
     ("machine.forkserver.sdk", "sdk.modules", "PRELOAD"),
     ("machine.forkserver.sdk", "sdk.optimizations", "SMALL_ARCHIVE compile_expressions note_only_places skip_git"),
     ("machine.forkserver.sdk", "sdk.optimizations", "skip_unused_tls unpack_here warn_of_nothing_usual"),
@@ -273,6 +276,7 @@ _MEMBERS = {
     "apps.service": "app_service",
     "control.rpc.listing": "listing",
     "control.workflow.recovery": "recovery",
+    "scheduling.claim": "claim",
     "scheduling.slots": "slots",
 }
 MEMBERS = {f"wingbeat.{key}": f"wingbeat._legacy.members.{value}" for key, value in _MEMBERS.items()}

@@ -7,13 +7,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from wingbeat.scheduling.budget import Budget, Capacity, Claim, LaunchError, Queue
+from wingbeat.scheduling.budget import Budget, Capacity, LaunchError, Queue
+from wingbeat.scheduling.claim import TASK_PROCESS, Claim
 
 GIB = 1 << 30
 
 
 def claim(token: str, *, cpus: float = 1, memory: int = 0, gpus: int = 0, depth: int = 0, run: str = "r1") -> Claim:
-    return Claim(token=token, name=f"{run}/{token}", run=run, cpus=cpus, memory=memory, gpus=gpus, depth=depth)
+    return Claim(
+        kind=TASK_PROCESS, token=token, name=f"{run}/{token}", run=run, cpus=cpus, memory=memory, gpus=gpus, depth=depth
+    )
 
 
 def budget(cpus: float = 2, memory: int = 4 * GIB, gpus: int = 0, startups: int = 100) -> Budget:

@@ -2,14 +2,15 @@
 
 import pytest
 
-from wingbeat.scheduling.budget import Budget, Capacity, Claim, Queue
+from wingbeat.scheduling.budget import Budget, Capacity, Queue
+from wingbeat.scheduling.claim import TASK_PROCESS, Claim
 
 
 def add(budget, project, user, run, count=1, **fields):
     for number in range(count):
         token = f"{run}/{fields.get('gpus', 0)}-{number}"
         fields = {"cpus": 1, "memory": 0, **fields}
-        budget.add(Claim(token=token, name=token, run=run, project=project, user=user, **fields))
+        budget.add(Claim(kind=TASK_PROCESS, token=token, name=token, run=run, project=project, user=user, **fields))
 
 
 def serve(budget, count):

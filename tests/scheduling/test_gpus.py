@@ -4,7 +4,8 @@ import math
 
 import pytest
 
-from wingbeat.scheduling.budget import Amount, Budget, Capacity, Claim, Shortage
+from wingbeat.scheduling.budget import Amount, Budget, Capacity, Shortage
+from wingbeat.scheduling.claim import APP_REPLICA, TASK_PROCESS, Claim
 from wingbeat.scheduling.eviction import TIME_SLICE, Holder, victims
 
 
@@ -20,7 +21,7 @@ class Host:
         service = token.startswith(("app", "pinned"))
         fields = {"run": token, "cpus": 0 if service else 1, "memory": 0, "gpus": 1, **fields}
         self.tokens.add(token)
-        self.budget.add(Claim(token=token, name=token, service=service, **fields))
+        self.budget.add(Claim(kind=APP_REPLICA if service else TASK_PROCESS, token=token, name=token, **fields))
         return self.admit()
 
     def remove(self, token):
@@ -30,7 +31,7 @@ class Host:
     def admit(self):
         admitted = self.budget.admit()
         for each in admitted:
-            self.budget.set_waiting(each.claim.token, each.claim.service)
+            self.budget.set_waiting(each.claim.token, each.claim.kind is APP_REPLICA)
         return {each.claim.token: "".join(each.devices) for each in admitted}
 
     def shortage(self):

@@ -8,7 +8,8 @@ import pytest
 from tests.simulation import clock
 
 from wingbeat.resources import ActionId, RunId
-from wingbeat.scheduling.budget import Budget, Capacity, Claim, Queue
+from wingbeat.scheduling.budget import Budget, Capacity, Queue
+from wingbeat.scheduling.claim import TASK_PROCESS, Claim
 from wingbeat.scheduling.pauses import Pause, Pauses
 from wingbeat.scheduling.queues import Rate, configured_name
 from wingbeat.server.config.settings import SettingsError, load_settings
@@ -34,8 +35,8 @@ class Host:
         for name in names:
             id, parent = action(name), name.rpartition(".")[0]
             self.budget.waits.begin(id, action(parent) if parent else None)
-            given = {"cpus": 1, "memory": 0, "pausable": True, "depth": name.count("."), **fields}
-            self.budget.add(Claim(token=name, name=name, run=str(id.run_id), action=id, **given))
+            given = {"cpus": 1, "memory": 0, "depth": name.count("."), **fields}
+            self.budget.add(Claim(kind=TASK_PROCESS, token=name, name=name, run=str(id.run_id), action=id, **given))
         return self.take()
 
     def end(self, name):

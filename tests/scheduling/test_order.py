@@ -6,7 +6,8 @@ import sys
 import pytest
 
 from wingbeat.resources import ActionId
-from wingbeat.scheduling.budget import Amount, Budget, Capacity, Claim, Queue
+from wingbeat.scheduling.budget import Amount, Budget, Capacity, Queue
+from wingbeat.scheduling.claim import TASK_PROCESS, Claim
 from wingbeat.scheduling.order import Gate, Order
 
 
@@ -22,7 +23,7 @@ def test_the_tree_lists_the_open_claims_in_the_order_of_their_ranks(seed):
         step, token = rng.random(), rng.choice(sorted(routes)) if routes else None
         if step < 0.45 or token is None:
             fields = {name: rng.choice("ab") for name in ("run", "project", "user")}
-            claim = Claim(token=f"t{number}", name="", cpus=rng.randrange(3), memory=0, **fields)
+            claim = Claim(kind=TASK_PROCESS, token=f"t{number}", name="", cpus=rng.randrange(3), memory=0, **fields)
             routes[claim.token] = route()
             order.add(claim, rng.randrange(2), routes[claim.token])
         elif step < 0.6:
@@ -55,7 +56,7 @@ BACKLOGS = {
     "keys": lambda n: {"run": f"r{n}", "queue": f"keyed/{n // 2}"},
     "keys of one limited run": lambda n: {"queue": f"keyed/{n}", "run_limit": 2},
     "one key with many limited runs": lambda n: {"run": f"r{n}", "queue": f"keyed/{n % 7 == 0 and n}", "run_limit": 2},
-    "undefined queues": lambda n: {"queue": f"q{n}", "pausable": True},
+    "undefined queues": lambda n: {"queue": f"q{n}"},
     "sizes": lambda n: {"memory": 1 + n},
     "runs that need a GPU": lambda n: {"run": f"r{n}", "gpus": 1, "memory": 1 + n},
     "runs under a quota": lambda n: {"run": f"r{n}", "project": "small", "memory": 1 + n},
@@ -70,7 +71,15 @@ def test_a_start_takes_as_many_steps_with_twenty_times_the_backlog(backlog):
 
         def add(n):
             fields = {"run": "r", "cpus": 1, "memory": 0, **BACKLOGS[backlog](n)}
-            budget.add(Claim(token=str(n), name="", action=ActionId("", "", "", fields["run"], str(n)), **fields))
+            budget.add(
+                Claim(
+                    kind=TASK_PROCESS,
+                    token=str(n),
+                    name="",
+                    action=ActionId("", "", "", fields["run"], str(n)),
+                    **fields,
+                )
+            )
 
         for number in range(size):
             add(number)

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from wingbeat.scheduling.budget import Amount, Budget, Capacity, Claim, LaunchError
+from wingbeat.scheduling.budget import Amount, Budget, Capacity, LaunchError
+from wingbeat.scheduling.claim import TASK_PROCESS, Claim
 from wingbeat.server.config.limits import Quota, parse_quotas
 from wingbeat.server.config.settings import SettingsError, load_settings
 
@@ -17,7 +18,14 @@ def budget():
 
 def claim(token, project="a", cpus=1, memory=0, **fields):
     return Claim(
-        token=token, name=token, run=fields.pop("run", token), project=project, cpus=cpus, memory=memory, **fields
+        kind=TASK_PROCESS,
+        token=token,
+        name=token,
+        run=fields.pop("run", token),
+        project=project,
+        cpus=cpus,
+        memory=memory,
+        **fields,
     )
 
 

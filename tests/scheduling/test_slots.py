@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from wingbeat.resources import ActionId, Condition, TaskAction, TaskActionSpec, TaskActionStatus
-from wingbeat.scheduling.budget import Budget, Capacity, Claim, Queue
+from wingbeat.scheduling.budget import Budget, Capacity, Queue
+from wingbeat.scheduling.claim import TASK_PROCESS, WORKER, Claim
 from wingbeat.scheduling.slots import ConcurrencySlots, SlotRequest
 
 GIB = 1 << 30
@@ -21,15 +22,15 @@ class World:
 
     def admit(self) -> None:
         for admission in self.budget.admit():
-            if admission.claim.bodiless:
+            if not admission.claim.kind.startup:
                 self.slots.grant(admission.claim.token)
 
     def ask(self, name: str, **fields: object) -> str:
         return self.slots.acquire(SlotRequest(token=name, action=action(name), queue="few"), **fields)
 
-    def start(self, name: str, **fields: object) -> bool:
+    def start(self, name: str, kind=TASK_PROCESS, **fields: object) -> bool:
         """Whether a process of the queue gets to start."""
-        self.budget.add(Claim(token=name, name=name, run="r1", cpus=0.1, memory=0, queue="few", **fields))
+        self.budget.add(Claim(kind=kind, token=name, name=name, run="r1", cpus=0.1, memory=0, queue="few", **fields))
         self.admit()
         return not self.budget.reason(name)
 
@@ -47,7 +48,7 @@ def test_processes_and_others_share_the_limit_of_a_queue() -> None:
 
 def test_a_process_that_many_share_is_not_counted_beside_them() -> None:
     world = World()
-    assert world.start("shared", shared=True)
+    assert world.start("shared", WORKER)
     assert [world.ask(name) for name in ("one", "two")] == ["", ""]
     assert world.ask("three")
 
@@ -104,7 +105,7 @@ def test_nothing_is_remembered_where_nothing_is_limited() -> None:
 
 def test_a_reservation_requeues_its_action_only_if_it_had_to_wait() -> None:
     world = World()
-    world.budget.adopt(Claim(token="worker", name="worker", run="r0", cpus=1, memory=0, shared=True))
+    world.budget.adopt(Claim(kind=WORKER, token="worker", name="worker", run="r0", cpus=1))
     world.budget.set_waiting("worker", True)
     reservations = world.slots.reservations
     assert reservations.request("first", action("first"), "", "worker") == ""

@@ -19,7 +19,8 @@ from wingbeat.resources.taskaction import (
     ANNOTATION_RUN_START_TIME,
     ANNOTATION_SERIAL_TRIGGER,
 )
-from wingbeat.scheduling.budget import Budget, Capacity, Claim
+from wingbeat.scheduling.budget import Budget, Capacity
+from wingbeat.scheduling.claim import RUN_SLOT, Claim
 from wingbeat.scheduling.queues import ANY_KEY, NO_QUEUE
 
 _NO_SLOT = "waiting for a run slot: "
@@ -94,17 +95,7 @@ class RunLimits:
         if id.run_id in self._runs or not (limits := self._limits(id, queue, trigger)):
             return
         token = f"{id.org}/{id.run_id}"
-        claim = Claim(
-            token=token,
-            name=id.run,
-            run=str(id.run_id),
-            cpus=0.0,
-            memory=0,
-            queue=queue,
-            bodiless=True,
-            pausable=True,
-            lasting=tuple(limits),
-        )
+        claim = Claim(kind=RUN_SLOT, token=token, name=id.run, run=str(id.run_id), queue=queue, lasting=tuple(limits))
         run = self._runs[id.run_id] = _Run(id, claim)
         for name, (limit, reason) in limits.items():
             self.budget.set_capacity(name, limit, reason)

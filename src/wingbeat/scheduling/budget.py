@@ -4,8 +4,8 @@ An admitted claim is charged its CPUs, memory and GPUs. While its action waits f
 memory and GPUs, but frees its CPUs. Otherwise it is *active*. `Budget.admit` prevents both deadlock (children need what
 their blocked parents hold) and starvation (small claims keep overtaking a large one).
 
-order.py keeps the queued claims in order, limits.py has the gates that they must pass, and selection.py hands out the
-resources. eviction.py frees GPUs.
+claim.py has the kinds of claim, order.py keeps the queued ones in order, limits.py has the gates that they must pass,
+and selection.py hands out the resources. eviction.py frees GPUs.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from __future__ import annotations
 import heapq
 import sys
 from collections.abc import Callable, Collection, Hashable, Iterator
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from wingbeat.scheduling.claims import RESOURCES
-from wingbeat.scheduling.claims import Admission as Admission
-from wingbeat.scheduling.claims import Amount as Amount
-from wingbeat.scheduling.claims import Capacity as Capacity
-from wingbeat.scheduling.claims import Claim as Claim
-from wingbeat.scheduling.claims import Shortage as Shortage
+from wingbeat.scheduling.claim import RESOURCES, Serves
+from wingbeat.scheduling.claim import Admission as Admission
+from wingbeat.scheduling.claim import Amount as Amount
+from wingbeat.scheduling.claim import Capacity as Capacity
+from wingbeat.scheduling.claim import Shortage as Shortage
 from wingbeat.scheduling.holdings import Holdings
 from wingbeat.scheduling.limits import Limits
 from wingbeat.scheduling.order import Lane, Order
@@ -32,6 +32,9 @@ from wingbeat.scheduling.selection import Gpus, Scan
 from wingbeat.scheduling.usage import Allocation, count, lacks, used_by
 from wingbeat.scheduling.usage import size as size
 from wingbeat.scheduling.waits import Waits
+
+if TYPE_CHECKING:
+    from wingbeat.scheduling.claim import Claim
 
 OVER_BUDGET = "started over budget to avoid a deadlock with the actions that are waiting for it"
 _HELD_BY_APPS = "; an app keeps its GPUs during a deployment, and for its minimum number of replicas"
@@ -225,7 +228,7 @@ class Budget:
 
     def _may_start(self, lane: Lane) -> bool:
         above_floor = self._floor is None or lane.priority >= self._floor
-        return above_floor and (lane.bodiless or self.holdings.starting < self.startups)
+        return above_floor and (not lane.startup or self.holdings.starting < self.startups)
 
     def admit(self) -> list[Admission]:
         """Dequeue every claim that may start now, in fair share order.
@@ -250,7 +253,7 @@ class Budget:
             place = self._order.served(claim.token)
             self.remove(claim.token)
             self._limits.started(claim)
-            self.holdings.allocate(Allocation(claim, devices, admission.over_budget, not claim.bodiless, place=place))
+            self.holdings.allocate(Allocation(claim, devices, admission.over_budget, claim.kind.startup, place=place))
             admitted.append(replace(admission, devices=devices))
         return admitted
 
@@ -300,7 +303,7 @@ class Budget:
         lenders = self._gpus.lenders() if self._machine.kept.gpus else ()
         if not lenders:
             return order.heads(wanted)
-        if any(each.shared and each.token not in self.evictable(each) for each in lenders):
+        if any(each.kind.serves is Serves.POOL and each.token not in self.evictable(each) for each in lenders):
             return order.heads(wanted, every=True)  # Only `awaits` knows the runs of a worker.
         runs = self.waits.awaited_runs(each.run for each in lenders)
         awaited = {x.token: x for run in runs for x in order.of_run(run) if x.gpus and order.is_wanted(x.token, wanted)}

@@ -11,7 +11,8 @@ from typing import Protocol
 
 import msgspec
 
-from wingbeat.scheduling.budget import Budget, Capacity, Claim, Shortage
+from wingbeat.scheduling.budget import Budget, Capacity, Shortage
+from wingbeat.scheduling.claim import Claim
 
 TIME_SLICE = 10.0
 """Seconds that a claim waits for a busy holder to become idle, and the least that a busy holder gets to serve."""

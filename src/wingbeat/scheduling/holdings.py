@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 
 from wingbeat.resources import ActionId
-from wingbeat.scheduling.claims import Claim
+from wingbeat.scheduling.claim import RECLAIMED_SLOT, Claim
 from wingbeat.scheduling.limits import Limit, Limits, SlotLimit
 from wingbeat.scheduling.order import Order, Route
 from wingbeat.scheduling.usage import Allocation, Usage
@@ -205,16 +205,13 @@ class Holdings:
                 self._hold(allocation)
                 continue
             request = Claim(
+                kind=RECLAIMED_SLOT,
                 token=_RECLAIM + claim.token,
                 name=claim.name,
                 run=claim.run,
-                cpus=0.0,
-                memory=0,
                 queue=claim.queue,
                 run_limit=claim.run_limit,
-                bodiless=True,
                 action=action,
-                metered=False,
             )
             if request.token not in self._order:
                 self.enqueue(request, sys.maxsize)

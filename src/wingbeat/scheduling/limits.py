@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any
 
 from wingbeat.resources import ActionId
-from wingbeat.scheduling.claims import Capacity, Claim
+from wingbeat.scheduling.claim import Capacity, Claim, Serves
 from wingbeat.scheduling.order import Gate, Route
 from wingbeat.scheduling.pauses import Pauses
 from wingbeat.scheduling.queues import NO_QUEUE, Queue, Rate, configured_name
@@ -129,7 +129,7 @@ class Limits:
 
     def route(self, claim: Claim, ancestors: tuple[ActionId, ...]) -> Route:
         gates: list[Gate] = []
-        if claim.pausable:
+        if claim.kind.pause:
             gates.append(self._pause_gate(claim))
         gates += (*self._rates(claim), *self.capacities(claim), *self.capacities(claim, lasting=True))
         return [*(each.gates(ancestors) for each in self.slots_of(claim)), *((each,) for each in gates)]
@@ -151,7 +151,7 @@ class Limits:
 
     def reason(self, claim: Claim, route: Route) -> str:
         """Of its first closed gate; empty if it has none."""
-        if claim.pausable and (pause := self.pause_reason(claim)):
+        if claim.kind.pause and (pause := self.pause_reason(claim)):
             return pause
         closed = (gates[0] for gates in route if not any(gate.is_open for gate in gates))
         return next((gate.reason for gate in closed if isinstance(gate, Limit)), "")
@@ -170,8 +170,7 @@ class Limits:
         return self.pauses.wait_reason(*self._scope(claim))
 
     def _scope(self, claim: Claim) -> tuple[str, str]:
-        # A reusable worker may serve any run and queue.
-        return ("", "") if claim.shared else (claim.run, self.queue(claim.queue)[0])
+        return ("", "") if claim.kind.serves is Serves.POOL else (claim.run, self.queue(claim.queue)[0])
 
     def _pause_gate(self, claim: Claim) -> Gate:
         run, queue = self._scope(claim)
@@ -184,7 +183,7 @@ class Limits:
     # -- concurrency limits and capacities ---------------------------------------------------------------------------
 
     def slots_of(self, claim: Claim) -> Iterator[SlotLimit]:
-        if claim.shared:
+        if not claim.kind.slots:
             return
         name, queue = self.queue(claim.queue)
         if claim.run_limit:
@@ -238,7 +237,7 @@ class Limits:
             self.tidy(gate)
 
     def _rates(self, claim: Claim, *, taken: bool = False) -> Iterator[_Pace]:
-        if claim.shared or claim.service or not claim.metered:
+        if not claim.kind.rate:
             return
         name, queue = self.queue(claim.queue)
         if queue.key_rate and name != claim.queue:

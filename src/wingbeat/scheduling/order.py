@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from wingbeat.scheduling.claims import RESOURCES, Claim
+from wingbeat.scheduling.claim import RESOURCES, Claim, Serves
 from wingbeat.scheduling.fair_queue import FairQueue, Position
 
 Rank = tuple[int, int, int, Position]
@@ -56,8 +56,8 @@ class Lane(NamedTuple):
     project: str
     user: str
     needs: frozenset[str]
-    bodiless: bool
-    service: bool
+    startup: bool
+    app: bool
     turns: tuple[int, int] | None = None
     """Those of its project and user, if they are frozen by `Order.hold`."""
 
@@ -149,7 +149,8 @@ class Order:
         entry = self._entries[claim.token] = _Entry(claim, position, route, [])
         self._by_run.setdefault(claim.run, {})[claim.token] = claim
         needs = _NEEDS[bool(claim.cpus), bool(claim.memory), bool(claim.gpus)]
-        self._link(entry, Lane(priority, claim.project, claim.user, needs, claim.bodiless, claim.service))
+        kind = claim.kind
+        self._link(entry, Lane(priority, claim.project, claim.user, needs, kind.startup, kind.serves is Serves.APP))
 
     def remove(self, token: str) -> Route:
         entry = self._entries.pop(token)
@@ -290,5 +291,5 @@ def _lane(entry: _Entry) -> Lane:
 
 def _demand(claim: Claim) -> Hashable:
     """If the first claim with a demand does not fit, no other does. Workers and apps may evict different holders."""
-    run = claim.run if claim.gpus and (claim.shared or claim.service) else ""
+    run = claim.run if claim.gpus and claim.kind.serves is not Serves.ACTION else ""
     return claim.cpus, claim.memory, claim.gpus, claim.depth, run

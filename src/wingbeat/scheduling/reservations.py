@@ -10,7 +10,8 @@ import sys
 from collections.abc import Callable
 
 from wingbeat.resources import ActionId
-from wingbeat.scheduling.budget import Budget, Claim
+from wingbeat.scheduling.budget import Budget
+from wingbeat.scheduling.claim import CPU_RESERVATION, Claim
 
 
 class Reservations:
@@ -28,16 +29,14 @@ class Reservations:
         if token not in self.actions:
             self._budget.add(
                 Claim(
+                    kind=CPU_RESERVATION,
                     token=token,
                     name=f"{action.run}/{action.action}",
                     run=str(action.run_id),
                     project=action.project,
                     user=user,
                     cpus=self._budget.cpus_of(process),
-                    memory=0,
                     queue=queue,
-                    bodiless=True,
-                    shared=True,
                 )
             )
             self.actions[token], self.requesting = action, token

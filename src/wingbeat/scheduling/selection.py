@@ -8,7 +8,7 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from wingbeat.scheduling.claims import Admission, Amount, Claim, Shortage
+from wingbeat.scheduling.claim import Admission, Amount, Claim, Serves, Shortage
 from wingbeat.scheduling.order import Lane
 from wingbeat.scheduling.usage import Allocation, Usage, lacks, used_by
 
@@ -27,11 +27,11 @@ class Gpus:
         self.evicted_for: set[str] = set()
 
     def lenders(self) -> list[Claim]:
-        return [x.claim for x in self._machine.with_gpus.values() if x.blocked and not x.claim.service]
+        return [x.claim for x in self._machine.with_gpus.values() if x.blocked and not _is_app(x.claim)]
 
     def held_by_apps(self, claim: Claim, usage: Usage, total: Amount) -> bool:
         evictable = self._evictable(claim)
-        lasting = used_by(x for x in usage.with_gpus.values() if x.claim.service and x.claim.token not in evictable)
+        lasting = used_by(x for x in usage.with_gpus.values() if _is_app(x.claim) and x.claim.token not in evictable)
         return lasting.gpus + claim.gpus > total.gpus
 
     def exclusive(self, claim: Claim, usage: Usage) -> list[Allocation]:
@@ -45,9 +45,9 @@ class Gpus:
         return [each for each in usage.with_gpus.values() if each.claim.token not in lenders]
 
     def _waits_for(self, blocked: Claim, queued: Claim) -> bool:
-        if blocked.run == queued.run and not queued.shared:
+        if blocked.run == queued.run and queued.kind.serves is not Serves.POOL:
             return blocked.depth < queued.depth
-        return not queued.service and self._awaits(blocked, queued)
+        return not _is_app(queued) and self._awaits(blocked, queued)
 
     def suffice(self, claim: Claim, usage: Usage, total: Amount) -> bool:
         return used_by(self.exclusive(claim, usage)).gpus + claim.gpus <= total.gpus
@@ -59,7 +59,7 @@ class Gpus:
         evictable = self._evictable(claim)
         candidates = {token: each.claim.gpus for token, each in usage.with_gpus.items() if token in evictable}
         missing = usage.used.gpus + claim.gpus - total.gpus
-        if missing > sum(candidates.values()) and not claim.service:  # It needs its parents' GPUs as well.
+        if missing > sum(candidates.values()) and not _is_app(claim):  # It needs its parents' GPUs as well.
             missing -= usage.used.gpus - used_by(self.exclusive(claim, usage)).gpus
         return Shortage(claim, missing, candidates) if 0 < missing <= sum(candidates.values()) else None
 
@@ -99,7 +99,7 @@ class Scan:
         """Whether no further claim of the lane can change the outcome."""
         if self.deadlocked or not self._usage.active or self._contended.isdisjoint(lane.needs):
             return False
-        return "gpus" not in lane.needs or not (lane.service or self._usage.kept.gpus or self._gpus.evicted_for)
+        return "gpus" not in lane.needs or not (lane.app or self._usage.kept.gpus or self._gpus.evicted_for)
 
     def note(self, claim: Claim) -> None:
         """Take in a claim that waits for something else first, and may unblock a parent once it has run."""
@@ -122,7 +122,8 @@ class Scan:
         if "gpus" in lacking and gpus.held_by_apps(claim, usage, total):
             return None
         # A replica that takes a free GPU delays no one, because it is evicted when the rest are free.
-        behind = usage.active and not (claim.service and claim.gpus) and any(getattr(claim, x) for x in self._contended)
+        may_overtake = _is_app(claim) and claim.gpus
+        behind = usage.active and not may_overtake and any(getattr(claim, x) for x in self._contended)
         if not lacking and not behind:
             return Admission(claim)
         if not self._contended.issuperset(lacking):
@@ -151,3 +152,7 @@ class Scan:
         usage, total, gpus = self._usage, self._total, self._gpus
         possible = [x for x in self._stuck if not x.gpus or (not self._evicting and gpus.suffice(x, usage, total))]
         return Admission(max(possible, key=lambda claim: claim.depth), over_budget=True) if possible else None
+
+
+def _is_app(claim: Claim) -> bool:
+    return claim.kind.serves is Serves.APP

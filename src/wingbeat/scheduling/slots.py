@@ -11,11 +11,12 @@ from collections.abc import Callable, Hashable
 import msgspec
 
 from wingbeat.resources import ActionId, TaskAction
-from wingbeat.scheduling.budget import Budget, Claim
+from wingbeat.scheduling.budget import Budget
+from wingbeat.scheduling.claim import PLUGIN_SLOT, SLOT, Claim
 from wingbeat.scheduling.reservations import Reservations
 
 ENGINE_TOKEN = "engine:"
-"""Begins the tokens of the engine's requests. Released plugins also make their own."""
+"""Begins the tokens of the engine's requests. A plugin may make requests of its own."""
 
 
 class SlotRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,21 +87,18 @@ class ConcurrencySlots:
         if token not in self._actions:
             self.forget(action)
             self._claims[token] = Claim(
+                kind=SLOT if by_engine else PLUGIN_SLOT,
                 token=token,
                 name=f"{action.run}/{action.action}",
                 run=str(action.run_id),
                 project=action.project,
                 user=request.user,
-                cpus=0.0,
-                memory=0,
                 depth=request.depth,
                 queue=request.queue,
                 run_limit=request.run_limit,
-                bodiless=True,
                 action=action,
                 capacities=request.capacities,
                 lasting=request.lasting,
-                pausable=by_engine,
             )
             self._actions[token], self._tokens[action] = action, token
             if action in self._launches:

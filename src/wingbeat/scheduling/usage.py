@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from wingbeat.scheduling.claims import RESOURCES, Amount, Claim
+from wingbeat.scheduling.claim import RESOURCES, Amount, Claim
 from wingbeat.scheduling.limits import Limit, SlotLimit
 from wingbeat.sdk.words import size_text
 
@@ -56,7 +56,7 @@ class Usage:
 
     def _change(self, allocation: Allocation, sign: int) -> None:
         claim = allocation.claim
-        active = not allocation.blocked and bool(claim.cpus or not claim.bodiless)
+        active = not allocation.blocked and bool(claim.cpus or claim.kind.startup)
         groups = (self.active, active), (self.holding, claim.memory or claim.gpus), (self.with_gpus, claim.gpus)
         for group, member in groups:
             if member and sign > 0:

@@ -7,7 +7,8 @@ from collections.abc import Hashable
 
 from wingbeat.machine import LaunchSpec
 from wingbeat.machine.protocol import BatchJob
-from wingbeat.scheduling.budget import Amount, Claim
+from wingbeat.scheduling.budget import Amount
+from wingbeat.scheduling.claim import APP_JOB, TASK_JOB, WORKER_JOB, Claim, Kind
 from wingbeat.slurm.jobs import Record
 
 SUBMISSION = "slurm submission"
@@ -22,6 +23,7 @@ def claim_of(record: Record, kind: BatchJob | None) -> Claim:
     """The engine has applied the limits of the run and the queue. `kind` is unknown for a job of an earlier server."""
     action = record.action
     return Claim(
+        kind=_kind_of(record),
         token=record.token,
         name=f"{action.run}/{action.action}",
         run=str(action.run_id),
@@ -33,13 +35,15 @@ def claim_of(record: Record, kind: BatchJob | None) -> Claim:
         memory=record.memory,
         gpus=record.gpus,
         action=action,
-        bodiless=True,
-        shared=record.shared,
-        service=record.is_app,
-        pausable=not record.is_app,
         capacities=(SUBMISSION, limit_scope(kind), kind) if kind else (),
         lasting=(MAX_JOBS,),
     )
+
+
+def _kind_of(record: Record) -> Kind:
+    if record.is_app:
+        return APP_JOB
+    return WORKER_JOB if record.shared else TASK_JOB
 
 
 def limit_scope(kind: BatchJob) -> Hashable:

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from wingbeat.machine import LaunchSpec
 from wingbeat.machine.protocol import BatchJob, ChangeCallbacks
 from wingbeat.resources import ActionId
-from wingbeat.scheduling.budget import Budget, Claim
+from wingbeat.scheduling.budget import Budget
+from wingbeat.scheduling.claim import Claim
 from wingbeat.scheduling.slots import ConcurrencySlots
 from wingbeat.slurm import lifecycle
 from wingbeat.slurm.broken_nodes import BrokenNodes

@@ -11,7 +11,17 @@ from wingbeat.machine.launch.lifecycle import ROOM_BYTES, Admitted
 from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec
 from wingbeat.machine.system import gpus
 from wingbeat.resources import ActionId
-from wingbeat.scheduling.budget import Budget, Claim
+from wingbeat.scheduling.budget import Budget
+from wingbeat.scheduling.claim import (
+    ADMITTED_PROCESS,
+    APP_REPLICA,
+    EXTRA_PROCESS,
+    SERVER_PROCESS,
+    TASK_PROCESS,
+    WORKER,
+    Claim,
+    Kind,
+)
 from wingbeat.scheduling.eviction import Evictor
 from wingbeat.scheduling.slots import ConcurrencySlots
 
@@ -47,15 +57,21 @@ class Admitter:
         """Put it at the back of the queue, also if it was admitted before."""
         spec = handle.spec
         self.budget.remove(spec.token)
-        request = self.slots.describe(spec.action)
-        pausable = spec.shared if request is None else not request.running
-        counted = self.slots.token_of(spec.action) or self.slots.has_launches(spec.action)
-        claim = msgspec.structs.replace(claim_of(spec), pausable=pausable, metered=not counted)
-        self.budget.add(self.budget.fit(claim)[0])
+        self.budget.add(self.budget.fit(claim_of(spec, self._process_kind(spec.action)))[0])
         self._queued[spec.token] = handle
         if spec.gpus:
             self.evictor.requeue()
         self._track(spec)
+
+    def _process_kind(self, action: ActionId) -> Kind:
+        """The kind of claim for the action's next process. A rate counts each attempt once."""
+        request = self.slots.describe(action)
+        counted = self.slots.token_of(action) or self.slots.has_launches(action)
+        if request is None:
+            return EXTRA_PROCESS if counted else SERVER_PROCESS
+        if request.running:
+            return EXTRA_PROCESS
+        return ADMITTED_PROCESS if counted else TASK_PROCESS
 
     def adopt(self, spec: LaunchSpec) -> None:
         self.budget.adopt(claim_of(spec), devices_of(spec))
@@ -93,8 +109,14 @@ class Admitter:
         self.admit()
 
 
-def claim_of(spec: LaunchSpec) -> Claim:
+def claim_of(spec: LaunchSpec, kind: Kind = TASK_PROCESS) -> Claim:
+    """The claim of a launch. `kind` applies unless the launch is an app's replica or a reusable worker."""
+    if spec.token.startswith(APP_TOKEN):
+        kind = APP_REPLICA
+    elif spec.shared:
+        kind = WORKER
     return Claim(
+        kind=kind,
         token=spec.token,
         name=f"{spec.action.run}/{spec.action.action}",
         run=str(spec.action.run_id),
@@ -106,8 +128,6 @@ def claim_of(spec: LaunchSpec) -> Claim:
         depth=spec.depth,
         queue=spec.queue,
         run_limit=spec.run_limit,
-        shared=spec.shared,
-        service=spec.token.startswith(APP_TOKEN),
         urgent=spec.urgent,
         action=spec.action,
     )

@@ -13,6 +13,7 @@ from wingbeat.database import Connection, Database, rows
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_DOMAIN, LABEL_PROJECT
 from wingbeat.scheduling.budget import Amount, Budget
+from wingbeat.scheduling.claim import Serves
 from wingbeat.scheduling.queues import ANY_KEY, NO_QUEUE, configured_name
 from wingbeat.scheduling.queues import Queue as QueueSettings
 from wingbeat.server.config.limits import RunLimit
@@ -126,7 +127,7 @@ def _holders(budget: Budget) -> list[Holder]:
         if caller().may(Role.VIEWER, claim.project):
             project, domain, name = claim.run.split("/", 2)
             kind: Literal["run", "app", "workers"] = "run"
-            if claim.service:
+            if claim.kind.serves is Serves.APP:
                 kind, name = "app", name.removeprefix("app:")
             elif not project:
                 kind, domain, name = "workers", "", ""

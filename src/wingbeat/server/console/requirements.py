@@ -26,7 +26,8 @@ from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.common.secrets import describe_absence
 from wingbeat.resources import ROOT_ACTION, ActionId, normalize_org
 from wingbeat.resources.requirements import Requirement, RequirementsRequest, Shortage
-from wingbeat.scheduling.budget import Claim, LaunchError
+from wingbeat.scheduling.budget import LaunchError
+from wingbeat.scheduling.claim import TASK_PROCESS, Claim
 from wingbeat.server.wiring import TaskSecrets
 
 
@@ -77,7 +78,7 @@ class RequirementCheck:
             requests = requests_of(template.container)
         except PermanentPluginError:  # A mistake in the code, not a shortage.
             return
-        empty = Claim(token="", name="", run="", project=project, cpus=0, memory=0)
+        empty = Claim(kind=TASK_PROCESS, token="", name="", run="", project=project)
         for field, kind in (("memory", Resources.MEMORY), ("gpus", Resources.GPU)):
             try:
                 machine.fit(msgspec.structs.replace(empty, **{field: int(requests.get(kind, 0))}))

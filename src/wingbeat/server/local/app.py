@@ -43,7 +43,8 @@ from wingbeat.plugins.loading import Services, load_plugins
 from wingbeat.plugins.process import OnePlace, ProcessPlugin, ProcessSettings
 from wingbeat.plugins.reusable import ReusablePlugin
 from wingbeat.resources import DEFAULT_ORG, ActionId, TaskAction
-from wingbeat.scheduling.budget import Amount, Claim
+from wingbeat.scheduling.budget import Amount
+from wingbeat.scheduling.claim import Claim, Serves
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.config.limits import parse_quotas
 from wingbeat.server.config.settings import Settings, SettingsError
@@ -412,8 +413,10 @@ class Server(Assembly):
 
     def _awaits(self, blocked: Claim, queued: Claim) -> bool:
         runs_of = self.reusable.replicas.runs_of
-        awaited = self.controller.waits.awaited_runs(runs_of(blocked.token) if blocked.shared else {blocked.run})
-        return not awaited.isdisjoint(runs_of(queued.token, among=awaited) if queued.shared else {queued.run})
+        own = runs_of(blocked.token) if blocked.kind.serves is Serves.POOL else {blocked.run}
+        awaited = self.controller.waits.awaited_runs(own)
+        served = runs_of(queued.token, among=awaited) if queued.kind.serves is Serves.POOL else {queued.run}
+        return not awaited.isdisjoint(served)
 
     def _working(self) -> int:
         """How many actions a stop waits for. The other live ones lose nothing by it."""
