@@ -168,7 +168,7 @@ class JobTable:
 
     def paused(self, job: Job) -> str:
         """The wait reason of a pause that covers it."""
-        return self.budget.paused(job.budgeted) if job.budgeted.pausable else ""
+        return self.budget.paused(job.budgeted) if job.budgeted.kind.pause else ""
 
     def is_idle(self, job: Job) -> bool:
         """Whether it has started and only waits: for children, for actions or for requests."""
