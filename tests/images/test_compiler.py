@@ -241,7 +241,7 @@ def test_the_imports_that_a_task_announces_are_compiled_before_it_reaches_them(s
 
 
 def test_the_servers_own_bytecode_is_taken_only_for_the_same_current_source(tmp_path, monkeypatch):
-    monkeypatch.setattr(sdk_bytecode.sysconfig, "get_path", lambda name: str(tmp_path))
+    monkeypatch.setattr(sdk_bytecode, "_OWN_PACKAGES", str(tmp_path))
     (source := tmp_path / "wren.py").write_bytes(b"SONG = 'trill'")
     assert sdk_bytecode._own_code("wren.py", b"SONG = 'trill'") == b""
     py_compile.compile(source, invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP)

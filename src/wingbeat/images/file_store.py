@@ -22,20 +22,21 @@ import uuid
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from itertools import chain
 from pathlib import Path
 
 import msgspec
 
 from wingbeat.images.failures import BuildFailed
+from wingbeat.images.forks import MAX_BATCHES, map_in_forks
 from wingbeat.images.locks import locked
 from wingbeat.images.trees import Identity, identity, try_link
 from wingbeat.images.wheels import hash_file
 
 LARGE = 1 << 20
 _SAMPLE = 1 << 16
-_THREADS = min(4, max(1, (os.cpu_count() or 1) - 1))
-"""For large files. The small ones take longest, and keep a core to themselves."""
+_FILE_COST, _BATCH_COST = 1 << 17, 1 << 24
+"""In bytes that take as long to store."""
+_MAX_FORKS, _BATCHES_PER_FORK = 5, 4
 _UNLINK_THREADS = 16
 _PYTHON_FOLDER = re.compile(r"^lib/python[^/]*/")
 _ABANDONED_SECONDS = 3600
@@ -102,19 +103,17 @@ class FileStore:
         with locked(self.root / "lock", waiting):
             index = self._read_index()
             before = dict(index)
-            add = _Addition(directory, self.objects, index, in_use, within, {} if hashes is None else hashes).add
-            # Threads help with large files, and only contend for the interpreter with small ones.
-            threads = ThreadPoolExecutor(_THREADS)
-            try:
-                large = [(file, threads.submit(add, file)) for file in files if file.info.st_size >= LARGE]
-                small = [file for file in files if file.info.st_size < LARGE]
-                # This thread then takes the large files that are left, from the other end.
-                rest = (add(file) if future.cancel() else future.result() for file, future in reversed(large))
-                for size in chain(map(add, small), rest):
-                    added += size
-                    done()
-            finally:
-                threads.shutdown(cancel_futures=True)
+            batches = _batches(files)
+            forks = 0 if in_use else min(_MAX_FORKS, (os.cpu_count() or 1) - 1, len(batches) // _BATCHES_PER_FORK)
+            addition = _Addition(directory, self.objects, before, in_use, within)
+            with contextlib.closing(map_in_forks(addition.add_all, batches, forks)) as results:
+                for result in results:
+                    added += result.size
+                    index.update(result.index)
+                    if hashes is not None:
+                        hashes.update(result.hashes)
+                    for _ in result.hashes:
+                        done()
             if index != before:
                 self._write_index(index)
         return added
@@ -138,11 +137,34 @@ class FileStore:
         (self.root / "index").write_bytes(msgspec.msgpack.encode(index))
 
 
+def _batches(files: Sequence[NewFile]) -> list[list[NewFile]]:
+    """Of about equal cost. The large files come first, so that none is left for the end."""
+    total = sum(file.info.st_size + _FILE_COST for file in files)
+    enough = max(_BATCH_COST, total / (MAX_BATCHES - 1))
+    batches: list[list[NewFile]] = []
+    cost = enough
+    for file in sorted(files, key=lambda file: -(file.info.st_size // LARGE)):
+        if cost >= enough:
+            batches.append([])
+            cost = 0
+        batches[-1].append(file)
+        cost += file.info.st_size + _FILE_COST
+    return batches
+
+
+class _Added(msgspec.Struct):
+    size: int = 0
+    """Bytes that the files added to the disk."""
+    hashes: dict[str, str] = {}
+    """Of each file, by its place."""
+    index: _Index = {}
+    """The new entries."""
+
+
 class _Addition:
-    def __init__(
-        self, directory: Path, objects: Path, index: _Index, in_use: bool, within: Path | None, hashes: dict[str, str]
-    ) -> None:
-        self._hashes = hashes
+    """Adds files of one environment. It changes only the disk, so several processes can each add their own files."""
+
+    def __init__(self, directory: Path, objects: Path, index: _Index, in_use: bool, within: Path | None) -> None:
         self._directory = str(directory)
         self._objects = str(objects)
         self._index = index
@@ -150,7 +172,13 @@ class _Addition:
         self._within = within and os.path.join(os.path.realpath(within), "")
         self._suffix = f".{uuid.uuid4().hex[:8]}"
 
-    def add(self, file: NewFile) -> int:
+    def add_all(self, files: Sequence[NewFile]) -> _Added:
+        added = _Added()
+        for file in files:
+            added.size += self._add(file, added)
+        return added
+
+    def _add(self, file: NewFile, added: _Added) -> int:
         path, size = f"{self._directory}/{file.place}", file.info.st_size
         # With the place in the name, no two files of one environment are the same file.
         place = _PYTHON_FOLDER.sub("", file.place, count=1)
@@ -160,10 +188,10 @@ class _Addition:
         if known := self._index.get(key):
             stored = f"{self._objects}/{known[0]}"
             if _identity_of(stored) == known[1] and self._link(stored, path, file):
-                self._hashes[file.place] = known[2]
+                added.hashes[file.place] = known[2]
                 return 0
         with self._open(path, file) as source:
-            self._hashes[file.place] = hash_file(source)
+            added.hashes[file.place] = hash_file(source)
             if not file.is_shareable:
                 self._own(source, path, file)
                 return file.info.st_blocks * 512
@@ -181,7 +209,7 @@ class _Addition:
                 with contextlib.suppress(FileExistsError):
                     try_link(path, stored)
         if file.is_cached:
-            self._index[key] = name, _identity_of(path), self._hashes[file.place]
+            added.index[key] = name, _identity_of(path), added.hashes[file.place]
         return 0 if reused else file.info.st_blocks * 512
 
     @contextlib.contextmanager

@@ -21,6 +21,7 @@ from wingbeat.sdk.modules import PRELOAD
 from wingbeat.sdk.walker import open_file
 
 _LAST = "flyte/__init__.py"
+_OWN_PACKAGES = sysconfig.get_path("purelib")
 _LIST_SECONDS = 120
 _LIST_IMPORTS = """
 import contextlib, os, sys
@@ -82,7 +83,7 @@ class SdkCompilation:
 
 def _own_code(source: str, text: bytes) -> bytes:
     """Like `Worker.compile`, from the server's installation. Empty unless it has this source, with current bytecode."""
-    path = Path(sysconfig.get_path("purelib"), source)
+    path = Path(_OWN_PACKAGES, source)
     try:
         info, cached = path.stat(), Path(cache_from_source(path, optimization="")).read_bytes()
         header = MAGIC_NUMBER + bytes(4) + bytecode.stamp_of(info)
