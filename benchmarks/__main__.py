@@ -21,60 +21,33 @@ from benchmarks.table import TORCH_JOURNEY, markdown, save
 from benchmarks.targets import missed
 
 PROGRAMS = (
-    "engine",
-    "scale",
     "growth",
-    "collection",
-    "sampling",
-    "start",
     "idle",
-    "latency",
-    "fanout",
     "cost",
     "steps",
-    "backlog",
     "suspended",
-    "replay",
     "code_comparison",
-    "large_run",
-    "auth",
     "sandbox",
     "libraries",
-    "more_libraries",
-    "imports",
-    "reusable",
-    "bulk",
-    "fairness",
     "soak",
-    "folder",
-    "upload",
     "console",
-    "images",
     "journey",
     "terminal",
-    "following",
     "ingress",
     "wake",
     "many_apps",
     "models",
     "ray_serve",
-    "rollout",
-    "knative_stop",
     "executor",
     "live_pods",
-    "namespaces",
-    "cluster",
     "slurm",
     "slurm_job",
-    "slurm_pending",
-    "slurm_apps",
     "peers",
 )
 OPTIONS = {
     **dict.fromkeys(("peers", "steps", "suspended", "ray_serve"), ("install",)),
     "journey": ("against", "modes", "rounds", "torch"),
     "growth": ("operations", "shapes", "sizes", "waiting_runs"),
-    "backlog": ("install", "rounds"),
     "many_apps": ("sizes",),
     "slurm": ("install", "rounds"),
 }
@@ -99,9 +72,9 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", allow_abbrev=False)
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"default: all of {', '.join(PROGRAMS)}")
     parser.add_argument("--list", action="store_true", help="only print their methods")
-    parser.add_argument("--quick", action="store_true", help="a smoke test, which is not recorded")
+    parser.add_argument("--quick", action="store_true", help="a smoke test: records nothing, fails on NOT RUN")
     parser.add_argument("--install", action="store_true", help="install the peers first")
-    parser.add_argument("--rounds", type=int, default=1, metavar="N", help="of backlog, journey and slurm; default: 1")
+    parser.add_argument("--rounds", type=int, default=1, metavar="N", help="of journey and slurm; default: 1")
     journey = parser.add_argument_group("journey")
     journey.add_argument(
         "--against",
@@ -140,6 +113,7 @@ def method(name: str) -> str:
 
 def main() -> int:
     options = parse_options()
+    incomplete = []
     for name in options.names or PROGRAMS:
         if options.list:
             print(f"\n## {name}\n\n{method(name)}")
@@ -156,6 +130,11 @@ def main() -> int:
         for note in notes:
             print(f"- {note}")
         print(f"- took {time.monotonic() - begin:.0f} s", flush=True)
+        if any(note.startswith("NOT RUN") for note in notes):
+            incomplete.append(name)
+    if options.quick and incomplete:
+        print(f"\nNOT RUN, or only in part: {', '.join(incomplete)}", file=sys.stderr)
+        return 1
     return 0
 
 

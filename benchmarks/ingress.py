@@ -158,7 +158,7 @@ async def our_plane(kind: type[EnvoyDataPlane] | type[ProxyDataPlane], home: Pat
 
 def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     if missing := [name for name in NEEDED if shutil.which(name) is None]:
-        return [], [f"not measured: {' and '.join(missing)} must be installed"]
+        return [], [f"NOT RUN: {' and '.join(missing)} must be installed"]
     os.sched_setaffinity(0, CORES - {max(CORES)} or CORES)
     try:
         return asyncio.run(_measure(starts=1 if quick else 6, pairs=3 if quick else 6))

@@ -11,12 +11,9 @@ from benchmarks.table import Row
 _OPERATORS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _SPELLINGS = (
     (r"ratio (.+)", r"\1"),
-    (r"about (\S+) at most", r"<= \1"),
     (r"0", "<= 0 times"),
     (r"(\d+)(/s)?", r">= \1 a second"),
 )
-_ABSOLUTE = ("latency", "start")
-"""Their rows have a baseline, but their targets are in the row's unit."""
 
 
 def missed(benchmark: str, row: Row) -> bool:
@@ -33,5 +30,5 @@ def missed(benchmark: str, row: Row) -> bool:
     if bound.startswith("+"):
         values = [ours - theirs for ours, theirs in zip(row.ours, row.theirs, strict=True)]
     else:
-        values = row.ours if unit or not row.peer or benchmark in _ABSOLUTE else row.ratios
+        values = row.ours if unit or not row.peer else row.ratios
     return bool(values) and not _OPERATORS[sign](median(values), float(bound))

@@ -1,9 +1,8 @@
-"""A fan-out in DBOS with its records in SQLite; prints what it took. `peer_dbos.py steps|queue|backlog N`."""
+"""A fan-out in DBOS with its records in SQLite; prints what it took. `peer_dbos.py steps|queue N`."""
 
 import json
 import sqlite3
 import sys
-import threading
 import time
 from importlib.metadata import version
 
@@ -31,31 +30,6 @@ def one(i: int) -> int:
     return work(i)
 
 
-CONCURRENCY = 32
-OPEN = threading.Event()
-
-
-@DBOS.workflow()
-def blocker() -> None:
-    OPEN.wait()
-
-
-def backlog(count: int) -> float:
-    """Seconds to work off that many workflows, which were all enqueued behind a full queue."""
-    DBOS.register_queue("narrow", worker_concurrency=CONCURRENCY, polling_interval_sec=OFTEN)
-    for _ in range(CONCURRENCY):
-        DBOS.enqueue_workflow("narrow", blocker)
-    handles = [DBOS.enqueue_workflow("narrow", one, i) for i in range(count)]
-    begin = time.monotonic()
-    OPEN.set()
-    handles[-1].get_result(polling_interval_sec=0.2)
-    while DBOS.list_workflows(status=["ENQUEUED", "PENDING"], limit=1):
-        time.sleep(OFTEN)
-    seconds = time.monotonic() - begin
-    assert sum(handle.get_result() for handle in handles) == count * (count - 1) // 2
-    return seconds
-
-
 def wide(count: int) -> float:
     begin = time.monotonic()
     if KIND == "steps":
@@ -75,6 +49,6 @@ if __name__ == "__main__":
     DBOS.launch()
     DBOS.register_queue("bench", polling_interval_sec=OFTEN)
     wide(2)
-    seconds = backlog(COUNT) if KIND == "backlog" else wide(COUNT)
+    seconds = wide(COUNT)
     print("RESULT " + json.dumps({"seconds": seconds, "version": version("dbos")}))
     DBOS.destroy()

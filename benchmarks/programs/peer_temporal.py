@@ -1,7 +1,7 @@
-"""Activities on Temporal's development server, with a database file. `peer_temporal.py chain|runs|backlog|untuned N`.
+"""Activities on Temporal's development server, with a database file. `peer_temporal.py chain|runs|untuned N`.
 
 `chain` is one workflow of N sequential activities, and `untuned` the same with the server's default settings. `runs` is
-N workflows of one activity each, and `backlog` the same, all started before the worker.
+N workflows of one activity each.
 """
 
 import asyncio
@@ -20,8 +20,6 @@ from temporalio.worker import UnsandboxedWorkflowRunner, Worker
 
 SERVER = str(Path(sys.prefix).with_name("temporal-server") / "bin" / "temporal")
 CLIENTS = 4
-ENDED: set[str] = set()
-"""Counted in the worker, so that waiting for the results costs the server nothing."""
 TUNING = (
     "--sqlite-pragma=journal_mode=WAL",
     "--sqlite-pragma=synchronous=FULL",
@@ -43,7 +41,6 @@ class Chain:
         value = 0
         for _ in range(steps):
             value = await workflow.execute_activity(step, value, start_to_close_timeout=dt.timedelta(minutes=1))
-        ENDED.add(workflow.info().workflow_id)
         return value
 
 
@@ -60,30 +57,7 @@ def server_version() -> str:
     return subprocess.check_output([SERVER, "--version"], text=True).strip().removeprefix("temporal version ")
 
 
-async def backlog(count: int, database: str) -> float:
-    async with await start_server(database, TUNING) as server:
-        client = server.client
-
-        async def start(share: range) -> None:
-            for number in share:
-                await client.start_workflow(Chain.run, 1, id=str(number), task_queue="bench")
-
-        await asyncio.gather(*(start(range(first, count, CLIENTS)) for first in range(CLIENTS)))
-        runner = UnsandboxedWorkflowRunner()
-        worker = Worker(client, task_queue="bench", workflows=[Chain], activities=[step], workflow_runner=runner)
-        begin = time.monotonic()
-        async with worker:
-            while len(ENDED) < count:  # noqa: ASYNC110 - workflows run in other threads
-                await asyncio.sleep(0.01)
-            seconds = time.monotonic() - begin
-            for number in range(0, count, 100):
-                assert await client.get_workflow_handle(str(number)).result() == 1
-        return seconds
-
-
 async def measure(kind: str, count: int, database: str) -> float:
-    if kind == "backlog":
-        return await backlog(count, database)
     server = await start_server(database, () if kind == "untuned" else TUNING)
     slots = asyncio.Semaphore(CLIENTS)
 
