@@ -78,6 +78,22 @@ def test_the_architecture_page_names_existing_code() -> None:
         assert name in {getattr(node, "name", None) for node in ast.parse((SOURCE / path).read_text()).body}
 
 
+def test_the_architecture_page_is_a_short_tour() -> None:
+    page = (DOCS / "development" / "architecture.md").read_text()
+    assert len(re.findall(r"\S*\w\S*", page)) <= 1500
+
+
+def test_the_docstrings_of_packages_name_existing_files() -> None:
+    named = [
+        (file.parent, path)
+        for file in SOURCE.rglob("__init__.py")
+        for path in re.findall(r"`([\w/]+(?:\.py|/))`", ast.get_docstring(ast.parse(file.read_text())) or "")
+    ]
+    assert len(named) > 100
+    for folder, path in named:
+        assert any((root / path).exists() for root in (folder, folder.parent, SOURCE)), f"{folder} names {path}"
+
+
 def test_documented_error_codes_exist() -> None:
     cells = re.findall(r"^\| (`.+?) \|", (DOCS / "reference" / "errors.md").read_text(), re.M)
     codes = re.findall(r"`(\w+)[`<]", " ".join(cells))

@@ -1,4 +1,16 @@
-"""The TaskAction reconciler: pure functions that decide, and the controller that applies their decisions."""
+"""The TaskAction reconciler: pure functions that decide, and the controller that applies their decisions.
+
+`Controller._advance` in `controller.py` has the six steps of a reconcile, and `decide.py` the state transitions.
+
+- `queueing.py` runs the work queue, and `tracking.py` filters watch events and tracks the engine's own writes.
+- `workloads.py` calls plugins. `cleanup.py` handles actions that have ended or are being deleted.
+- `admission.py` decides when a plugin may start an action, with `run_limits.py` and `stalls.py`. `lookahead.py` only
+  saves work: it delays the first reconcile of actions that are behind many like them.
+- `timeouts.py` has the timeouts, including the queue timeout that a pause stops.
+- `suspension.py` relaunches a suspended action when something that it waits for has ended.
+- `incomplete.py` keeps a terminated task's outputs, and its callers', from being reused.
+- `collector.py` is the garbage collector.
+"""
 
 from wingbeat.engine.caching import Catalog, CatalogAnswer
 from wingbeat.engine.clock import Clock, utc_now

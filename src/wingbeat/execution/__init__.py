@@ -1,4 +1,7 @@
-"""The context that a plugin receives for one attempt: its identity, storage paths and environment variables."""
+"""The context that a plugin receives for one attempt: its identity, storage paths and environment variables.
+
+`fields/` lists the request fields that are ignored or refused. Review it when you upgrade flyteidl2.
+"""
 
 from wingbeat.execution.arguments import BadArguments, literal_text, render_inputs
 from wingbeat.execution.context import TaskExecutionContext

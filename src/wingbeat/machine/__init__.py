@@ -1,6 +1,18 @@
 """Runs tasks and apps as local processes: launches, zygotes and resource limits.
 
 Its names are imported on first use, because commands need only `system.host` and must start quickly.
+
+A launch is a pure state machine, like an action. `LocalMachine` turns calls and zygote messages into events, and an
+executor performs the instructions that they produce.
+
+- `local.py` has `LocalMachine`, which assembles the other parts.
+- `launch/lifecycle.py` has the transitions and the recovery table. The rest of `launch/` has the executor, admission,
+  the request to the zygote, memory limits and the files on disk.
+- `pool/` has the server's connections to zygotes, and the preloading policy.
+- `zygote.py` and `forkserver/` are the zygote, which runs in the task's interpreter.
+- `sandbox/` is the zygote for sandboxes; `server/local/sandboxes.py` decides what they see. `sandbox/bubblewrap.py`
+  renders the mounts of image builds and container tasks.
+- `system/` has processes, cgroups, GPUs and namespaces, with the system calls in `system/kernel.py`.
 """
 
 from importlib import import_module

@@ -1,4 +1,16 @@
-"""Tasks as Kubernetes pods. Needs `wingbeat[kubernetes]`."""
+"""Tasks as Kubernetes pods. Needs `wingbeat[kubernetes]`.
+
+1. `build.py` turns the task and the pod settings into a Pod, which `plugin.py` creates. Each launch has a fixed name,
+   so a new leader finds the pod instead of starting another. `platform.py` gives task pods, operator pods and apps
+   their credentials, security context and placement.
+2. If the task has secrets, the API server calls `server/kubernetes/webhook.py`, which adds references to them.
+3. `watch.py` requeues the action when its pod changes, and `classify.py` derives its phase.
+4. When the pod ends, `ending.py` reports the cause, and the attempt contract reads the result from the bucket.
+   `server/kubernetes/log_archive.py` saves the log there. `masking.py` masks secrets in both.
+5. Once the outcome is stored, the plugin removes the pod's finalizer.
+
+A terminating pod can still save a checkpoint, so a relaunch looks for the newest one again once that pod has ended.
+"""
 
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_MANAGED, build_pod
 from wingbeat.plugins.pod.classify import Verdict, classify, disruption
