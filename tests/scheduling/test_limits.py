@@ -227,3 +227,36 @@ def test_a_wrong_limit_or_rate_is_refused(tmp_path, setting, text, advice):
 def test_a_queue_that_is_defined_twice_is_reported(tmp_path):
     settings = load_settings({"data_dir": str(tmp_path), "queues": "gpu=1,gpu/*=1,gpu=2"})
     assert list(settings.warnings()) == ["queues has 'gpu' 2 times; the last counts"]
+
+
+def warnings_of(tmp_path, **settings):
+    return list(load_settings({"data_dir": str(tmp_path), **settings}).warnings())
+
+
+@pytest.mark.parametrize(
+    ("settings", "lost"),
+    [
+        ({"queues": "tenant=8,tenant/*=1", "queue_rates": "tenant/vip=600/min"}, ["queues"]),
+        ({"queues": "tenant/*=1", "run_limits": "tenant/vip=2"}, ["queues"]),
+        (
+            {"queues": "tenant/vip=2", "queue_rates": "tenant=1/s", "run_limits": "tenant/*=1"},
+            ["queue_rates", "run_limits"],
+        ),
+        ({"queues": "tenant=8,tenant/vip=0", "queue_rates": "tenant/vip=600/min"}, []),
+        ({"queues": "tenant=0:5", "queue_rates": "tenant/vip=600/min"}, []),
+        ({"queues": "other=8", "queue_rates": "tenant/vip=600/min"}, []),
+    ],
+)
+def test_a_key_that_loses_the_limits_of_its_queue_is_reported(tmp_path, settings, lost):
+    assert warnings_of(tmp_path, **settings) == [
+        f"'tenant/vip' is a queue of its own because a setting names it, so what {each} sets for 'tenant' does not "
+        f"apply to it; add 'tenant/vip' to {each}"
+        for each in lost
+    ]
+
+
+@pytest.mark.parametrize("name", ["tenant/", "tenant/{key}", "tenant/<customer>", "tenant/$KEY", "tenant/KEY"])
+@pytest.mark.parametrize(("setting", "value"), [("queues", "1"), ("queue_rates", "1/s"), ("run_limits", "1")])
+def test_a_placeholder_for_a_key_is_reported(tmp_path, name, setting, value):
+    expected = f"{name!r} is the literal name of one queue; to limit each key, write 'tenant/*'"
+    assert warnings_of(tmp_path, **{setting: f"{name}={value}"}) == [expected]

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from wingbeat.scheduling.queues import ANY_KEY, Queue, configured_name
 from wingbeat.server.config.quantities import check_queue_name, parse_seconds, parse_size
 
 _RUN_LIMIT = re.compile(r"([^=]+?) *= *([0-9]{1,9})(?:: *(allow|skip|queue|replace))?", re.IGNORECASE)
@@ -15,6 +16,8 @@ _OBJECT = r"[a-z0-9](?:[-.a-z0-9]{0,61}[a-z0-9])?"
 _KUEUE = re.compile(rf"([^=]+?) *= *({_OBJECT})(?:: *({_OBJECT}))?")
 _PROJECT = re.compile(r"\*|[A-Za-z0-9][-_.A-Za-z0-9]*")
 _RESOURCES = {"cpu": "cpus", "cpus": "cpus", "memory": "memory", "gpu": "gpus", "gpus": "gpus"}
+_PLACEHOLDER = re.compile(r"|\$?\{.*\}|<.*>|\$\w+|KEY")
+"""What people write for "any key" in place of `*`, including nothing."""
 _QUOTA_FORM = "write `PROJECT=cpus:4 memory:8GiB gpus:1`, with any of the three"
 
 
@@ -42,6 +45,27 @@ def parse_run_limits(items: Iterable[str]) -> dict[str, RunLimit]:
             raise ValueError(f"{item!r} has a policy, but keys have their queue's: set it for {match[1][:-2]!r}")
         found[match[1]] = RunLimit(int(match[2]), (match[3] or "allow").lower())
     return found
+
+
+def queue_warnings(queues: Mapping[str, Queue], limits: Mapping[str, Mapping[str, object]]) -> Iterator[str]:
+    """Warnings of names that look like a pattern for keys, and of keys that have lost the limits of their queue.
+
+    `limits` has the entries of each setting that limits queues. An entry is false if it sets no limit."""
+    for name in queues:
+        parent, separator, key = name.rpartition("/")
+        if not separator:
+            continue
+        if _PLACEHOLDER.fullmatch(key):
+            yield f"{name!r} is the literal name of one queue; to limit each key, write {parent + ANY_KEY!r}"
+            continue
+        parent = configured_name(parent, queues)
+        for setting, entries in limits.items():
+            is_named = name in entries or name + ANY_KEY in entries
+            if not is_named and (entries.get(parent) or entries.get(parent + ANY_KEY)):
+                yield (
+                    f"{name!r} is a queue of its own because a setting names it, so what {setting} sets for {parent!r} "
+                    f"does not apply to it; add {name!r} to {setting}"
+                )
 
 
 def parse_rates(items: Iterable[str]) -> dict[str, tuple[float, str]]:

@@ -11,7 +11,7 @@ import os
 import re
 import socket
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -27,7 +27,7 @@ from wingbeat.scheduling.queues import ANY_KEY, Queue, Rate
 from wingbeat.sdk.roots import folder_of
 from wingbeat.server.config.fields import DEFAULTS, NAMES, REQUIRED, AllFields
 from wingbeat.server.config.fields import default_data_dir as default_data_dir
-from wingbeat.server.config.limits import RunLimit, parse_kueue, parse_rates, parse_run_limits
+from wingbeat.server.config.limits import RunLimit, parse_kueue, parse_rates, parse_run_limits, queue_warnings
 from wingbeat.server.config.quantities import describe_duration, parse_links, parse_queues
 from wingbeat.server.config.settings_yaml import load_yaml, normalize
 from wingbeat.server.config.slurm import JOB_RECORDS, parse_table, slurm_defaults
@@ -96,6 +96,12 @@ class Settings(AllFields, BaseSettings):
         for name in ("queues", "queue_rates", "run_limits"):
             queues = Counter(item.partition("=")[0].strip() for item in getattr(self, name))
             yield from (f"{name} has {queue!r} {n} times; the last counts" for queue, n in queues.items() if n > 1)
+        limits: dict[str, Mapping[str, object]] = {
+            "queues": {name: limit for name, (limit, _) in parse_queues(self.queues).items()},
+            "queue_rates": parse_rates(self.queue_rates),
+            "run_limits": {name: limit.runs for name, limit in self.run_limits_by_queue.items()},
+        }
+        yield from queue_warnings(self.queue_settings, limits)
         for name in ("keep_runs", "keep_data", "keep_logs"):
             if (age := getattr(self, name)) is not None and age < 600:
                 yield f"{name} deletes after {age:g} seconds; write days as 30d, or omit it to keep forever"
