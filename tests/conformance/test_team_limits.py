@@ -81,3 +81,10 @@ def test_a_parent_lends_its_gpu_to_a_run_that_its_suspended_child_waits_for(star
     until(lambda: "suspended: waiting for run" in server.wingbeat("why", parent).out, 100, server.log_tail)
     server.wingbeat("resume", "--queue", "later")
     assert server.finish(parent, 30)["phase"] == "SUCCEEDED"
+
+
+def test_a_rate_spaces_the_tasks_that_were_admitted_while_their_worker_loaded(start_server):
+    server = start_server("--queue-rates", "api=1/s")
+    (delays,) = server.go("rated", "main", "--count", "8")["outputs"]
+    # A slow host only makes a start later.
+    assert len(delays) == 8 and all(delay >= number - 0.3 for number, delay in enumerate(delays)), delays

@@ -48,7 +48,7 @@ def test_every_kind_is_explained_below_the_table():
     assert KINDS.keys() <= set(re.findall(r"\w+", explained))
 
 
-@pytest.mark.parametrize("values", itertools.product([False, True], repeat=5))
+@pytest.mark.parametrize("values", list(itertools.product([False, True], repeat=5)))
 async def test_the_released_booleans_charge_what_they_did(values):
     bodiless, shared, service, pausable, metered = values
     given = {"bodiless": bodiless, "shared": shared, "service": service, "pausable": pausable, "metered": metered}

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import heapq
 import sys
+import time
 from collections.abc import Callable, Collection, Hashable, Iterator
 from typing import TYPE_CHECKING
 
@@ -210,6 +211,10 @@ class Budget:
             self._limits.refund(allocation.claim)
             self.holdings.enqueue(allocation.claim, self._priority_of(allocation.claim), allocation.place)
 
+    def refund(self, claim: Claim) -> None:
+        """Give back the start that the rates counted at the claim's admission, unless they have counted a later one."""
+        self._limits.refund(claim)
+
     def ready(self, token: str) -> None:
         """Release its start-up slot and its `capacities`."""
         self.holdings.ready(token)
@@ -253,7 +258,11 @@ class Budget:
             place = self._order.served(claim.token)
             self.remove(claim.token)
             self._limits.started(claim)
-            self.holdings.allocate(Allocation(claim, devices, admission.over_budget, claim.kind.startup, place=place))
+            self.holdings.allocate(
+                Allocation(
+                    claim, devices, admission.over_budget, claim.kind.startup, place=place, admitted_at=time.monotonic()
+                )
+            )
             admitted.append(replace(admission, devices=devices))
         return admitted
 
@@ -378,6 +387,14 @@ class Budget:
     def limits(self, queue: str, run_limit: int) -> bool:
         """Whether a concurrency limit or a rate applies."""
         return self._limits.applies(queue, run_limit)
+
+    def has_rate(self, queue: str) -> bool:
+        return self._limits.has_rate(queue)
+
+    def is_recent(self, token: str, seconds: float) -> bool:
+        """Whether this budget has admitted the claim within the last `seconds`."""
+        found = self.holdings.allocations.get(token)
+        return found is not None and found.admitted_at is not None and time.monotonic() - found.admitted_at < seconds
 
     def queue_name(self, queue: str) -> str:
         """Without its key."""

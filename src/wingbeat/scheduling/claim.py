@@ -86,6 +86,7 @@ APP_REPLICA      = Kind("app replica",      Serves.APP,    True,  False, False, 
 SLOT             = Kind("slot",             Serves.ACTION, False, True,  True,  True)
 PLUGIN_SLOT      = Kind("plugin's slot",    Serves.ACTION, False, True,  True,  False)
 RECLAIMED_SLOT   = Kind("reclaimed slot",   Serves.ACTION, False, True,  False, False)
+LATE_START       = Kind("late start",       Serves.ACTION, False, False, True,  False)
 CPU_RESERVATION  = Kind("CPU reservation",  Serves.POOL,   False, False, False, False)
 RUN_SLOT         = Kind("run slot",         Serves.ACTION, False, False, False, True)
 TASK_JOB         = Kind("task job",         Serves.ACTION, False, False, False, True)
@@ -104,6 +105,7 @@ APP_JOB          = Kind("app job",          Serves.APP,    False, False, False, 
 # scheduling/slots.py
 #   SLOT              The engine's claim for an attempt whose plugin lacks `uses_machine`, if any limit applies.
 #   PLUGIN_SLOT       The same, if a plugin has requested it. That plugin observes pauses itself.
+#   LATE_START        An action queues for the rate again, because its worker was not ready to start it in time.
 # scheduling/holdings.py
 #   RECLAIMED_SLOT    A waiting task queues for the slots that it gave up. Its own claim then holds them.
 # scheduling/reservations.py

@@ -127,6 +127,10 @@ class Limits:
         by_key = name != queue and (settings.key_limit or settings.key_rate)
         return bool(run_limit or settings.limit or settings.rate or by_key)
 
+    def has_rate(self, queue: str) -> bool:
+        name, settings = self.queue(queue)
+        return bool(settings.rate or (name != queue and settings.key_rate))
+
     def route(self, claim: Claim, ancestors: tuple[ActionId, ...]) -> Route:
         gates: list[Gate] = []
         if claim.kind.pause:

@@ -12,11 +12,14 @@ import msgspec
 
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.scheduling.budget import Budget
-from wingbeat.scheduling.claim import PLUGIN_SLOT, SLOT, Claim
+from wingbeat.scheduling.claim import LATE_START, PLUGIN_SLOT, SLOT, Claim
 from wingbeat.scheduling.reservations import Reservations
 
 ENGINE_TOKEN = "engine:"
 """Begins the tokens of the engine's requests. A plugin may make requests of its own."""
+ON_TIME = 0.2
+"""Seconds after its admission within which a task's code starts on the rate that the admission has used."""
+_LATE = "late:"
 
 
 class SlotRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,6 +53,8 @@ class ConcurrencySlots:
         self._launches: dict[ActionId, set[str]] = {}
         self._requesting = ""
         self._tokens: dict[ActionId, str] = {}
+        self._late_starts: dict[str, Callable[[], None]] = {}
+        """By the token of a queued `LATE_START`: what starts the task's code."""
         self.reservations = Reservations(budget, admit)
         budget.on_change(admit)
 
@@ -150,6 +155,28 @@ class ConcurrencySlots:
             (self.budget.ready if limited else self.budget.remove)(claim.token)
             self.admit()
 
+    def has_rate(self, action: ActionId) -> bool:
+        """Whether a rate applies to the action's slot, so that its code should start through `start_within_rate`."""
+        slot = self._claims.get(self.token_of(action))
+        return slot is not None and self.budget.has_rate(slot.queue)
+
+    def start_within_rate(self, action: ActionId, start: Callable[[], None]) -> None:
+        """Call `start` once the code of an admitted action may begin: at once, unless the admission was a while ago.
+
+        Actions that were admitted while their worker loaded would otherwise all begin together. Each queues for the
+        rate again, ahead of all others. Calling this again meanwhile replaces `start`."""
+        slot = self._claims.get(self.token_of(action))
+        if slot is None or self.budget.is_recent(slot.token, ON_TIME):
+            start()
+            return
+        late = Claim(
+            kind=LATE_START, token=_LATE + slot.token, name=slot.name, run=slot.run, queue=slot.queue, urgent=True
+        )
+        self._late_starts[late.token] = start
+        self.budget.refund(slot)
+        self.budget.add(late)
+        self.admit()
+
     def add_launch(self, action: ActionId, token: str) -> None:
         """A process of the action is queued or running. The caller runs admission."""
         self._launches.setdefault(action, set()).add(token)
@@ -172,6 +199,8 @@ class ConcurrencySlots:
         if token in self._actions:
             del self._tokens[self._actions.pop(token)], self._claims[token]
             self.budget.remove(token)
+            if self._late_starts.pop(_LATE + token, None):
+                self.budget.remove(_LATE + token)
             self.admit()
 
     def forget(self, action: ActionId) -> None:
@@ -186,12 +215,14 @@ class ConcurrencySlots:
             self.forget(action.id)
 
     def grant(self, token: str) -> None:
-        """Requeue the action whose slot or reservation the budget has admitted."""
+        """Requeue the action whose slot or reservation the budget has admitted, or begin a late start."""
         if token in self.reservations.actions:
             if token != self.reservations.requesting:
                 self._requeue(self.reservations.actions[token])
         elif token in self._actions:
             if token != self._requesting:
                 self._requeue(self._actions[token])
-        else:
+        else:  # A late start holds nothing, and neither should a claim that nobody here wants any more.
             self.budget.remove(token)
+            if start := self._late_starts.pop(token, None):
+                start()

@@ -23,6 +23,8 @@ class Allocation(msgspec.Struct, eq=False):
     """It is blocked by `Budget.set_waiting`, whatever its action does."""
     place: tuple[int, int] = (0, 0)
     """In the order, for `Budget.put_back`."""
+    admitted_at: float | None = None
+    """In `time.monotonic()`; None if it was adopted."""
     slots: list[SlotLimit] | None = None
     """None while it has given them up."""
     until_ready: list[Limit] = []

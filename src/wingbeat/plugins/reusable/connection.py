@@ -28,6 +28,8 @@ class Run(msgspec.Struct, kw_only=True):
     """Exit code that it would have had as a process of its own."""
     wrote: str = ""
     """`outputs` or `error`, with `+report`; `nothing`; empty where only the storage knows."""
+    held: bool = False
+    """Its task is loaded, and waits for the message `start`."""
 
     @property
     def start(self) -> dt.datetime:

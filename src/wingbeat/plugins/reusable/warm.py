@@ -289,7 +289,10 @@ class WarmProcesses(abc.ABC, Generic[E]):
                 pool.take(token, name)
                 self._used(pool)
                 self._offer(pool)
-            connection.send("run", **request())
+            has_rate = token in self._actions and self._slots.has_rate(self._actions[token])
+            connection.send("run", **request(), hold=has_rate)
+        else:
+            self._start_if_held(name, run)  # After a restart, the worker may have reported it before it was known here.
         if run is None or run.state != "ended":
             self._watched.add(token)
             try:
@@ -297,6 +300,17 @@ class WarmProcesses(abc.ABC, Generic[E]):
             finally:
                 self._watched.discard(token)
         return run
+
+    def _start_if_held(self, name: str, run: Run) -> None:
+        """An action with a rate waits in its worker once its task is loaded. Let it go on when the rate allows."""
+
+        def start() -> None:
+            run.held = False
+            if connection := self.connections.get(name):
+                connection.send("start", token=run.token)
+
+        if run.held and run.token in self._actions:
+            self._slots.start_within_rate(self._actions[run.token], start)
 
     async def cancel(self, token: str, name: str, grace: float) -> None:
         """End an action: alone if it lets itself be cancelled within `grace` seconds, else with its process."""
@@ -366,6 +380,7 @@ class WarmProcesses(abc.ABC, Generic[E]):
             pool.take(run.token, name)
             self._pool_of[run.token] = pool
             self._offer(pool)
+        self._start_if_held(name, run)
         if run.token not in self._watched:
             self._tell(run.token)
 

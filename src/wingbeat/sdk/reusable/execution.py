@@ -141,6 +141,7 @@ class TaskRunner:
             if found is None:
                 return await self.fail_to_load(given)
             bundle, task = found
+            await self.on_loaded()
             await self.rusty.run_task(
                 task=task,
                 controller=self.controller,
@@ -166,6 +167,9 @@ class TaskRunner:
             said = convert.convert_from_native_to_error(error)
             await files.upload_error(said.err, given["outputs_path"], recoverable=said.recoverable)
         return written(given["outputs_path"])
+
+    async def on_loaded(self) -> None:
+        """Awaited when the current action's task is loaded, before its code starts."""
 
     async def load(self, given: dict[str, Any]) -> tuple[Any, Any] | None:
         """The code bundle and the task, loaded once. None when it cannot be loaded."""

@@ -24,6 +24,8 @@ class Run:
         self.token: str = request["token"]
         self.request = request
         self.task: asyncio.Task[None] | None = None
+        self.may_start: asyncio.Event | None = None
+        """Exists while it is held, after its task was loaded."""
         self.threaded = False
         """It runs a synchronous function now."""
         self.conditions: dict[str, Any] = {}

@@ -2,15 +2,20 @@
 
 Wingbeat connects through a Unix socket, or a port in a pod, and sends one JSON object per line:
 
-    -> run     token, argv (as of `a0`), base, identity, attempt, log, log_limit, replay; number: of the log, if any
+    -> run     token, argv (as of `a0`), base, identity, attempt, log, log_limit, replay, hold;
+               number: of the log, if any
+    -> start   token
     -> cancel  token
     -> forget  tokens
     -> end     if it runs nothing
     <- hello   runs: every one that is not forgotten, as in its last event
-    <- run     token, state (`running`, `ended`, `stuck`), started_at, ended_at, code, wrote
+    <- run     token, state (`running`, `ended`, `stuck`), started_at, ended_at, code, wrote, held
 
 A token is run once, however often it is asked for, and never after its `cancel`. `stuck` answers a `cancel` that
 cannot be done: a synchronous function runs in a thread, and no thread can be ended alone.
+
+With `hold`, an action reports `held` once its task is loaded, and its code waits for `start`. The server applies a rate
+that way. Workers outlive an upgrade, so `start` is sent only in response to `held`.
 
 In a pod the first line of the server is a key, of which the pod knows the digest alone.
 """
@@ -117,11 +122,11 @@ class Worker(TaskRunner):
         os.register_at_fork(after_in_child=lambda: signal.set_wakeup_fd(-1))
 
     async def end_alone(self) -> None:
-        """No pod stays for ever that nobody knows."""
+        """Exit once no server has been connected, and no task's code has run, for `ALONE_SECONDS`."""
         since = time.monotonic()
         while time.monotonic() - since < ALONE_SECONDS:
             await asyncio.sleep(ALONE_SECONDS / 100)
-            if self.clients or self.busy:
+            if self.clients or any(run.task is not None and run.may_start is None for run in self.runs.values()):
                 since = time.monotonic()
         os._exit(0)
 
@@ -171,6 +176,22 @@ class Worker(TaskRunner):
             run = self.runs[request["token"]] = Run(request.get("number") or next(self.numbers), request)
             run.task = asyncio.get_running_loop().create_task(self.run(run))
         self.changed(run)
+
+    async def on_loaded(self) -> None:
+        run = current.get()
+        if run is None or not run.request.get("hold"):
+            return
+        run.may_start, run.state["held"] = asyncio.Event(), True
+        self.changed(run)
+        try:
+            await run.may_start.wait()
+        finally:
+            run.may_start, run.state["held"] = None, False
+
+    def do_start(self, request: dict[str, Any]) -> None:
+        run = self.runs.get(request["token"])
+        if run is not None and run.may_start is not None:
+            run.may_start.set()
 
     def do_cancel(self, request: dict[str, Any]) -> None:
         run = self.runs.get(request["token"])
