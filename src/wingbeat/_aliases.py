@@ -127,6 +127,7 @@ _NAME_MOVES = (
     ("control.data.logs", "logs", "LogSource NoLogs"),
     ("control.deployments.scheduler", "_legacy.helpers", "fire"),
     ("control.rpc.listing", "_legacy.paging", "MAX_TOKEN next_token page read_token record_query"),
+    ("control.workflow.waiting", "_legacy.waiting", "SetWaiting Waiting Watch"),
     ("control.workflow.recovery", "_legacy.helpers", "CHECKS_AT_ONCE"),
     ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),
     ("engine.controller", "engine.queueing", "FIRST_RETRY IN_FLIGHT LAST_RETRY"),
@@ -266,7 +267,7 @@ _RENAMED_METHODS = {
     "engine.controller": "Controller wake=requeue",
     "machine.forkserver.supervisor": "Supervisor patience=select_timeout",
     "plugins.pod.watch": "PodWatch wake=requeue",
-    "scheduling.slots": "ConcurrencySlots limits=is_limited leave=release saw=on_watch_event came=grant",
+    "scheduling.slots": "ConcurrencySlots limits=is_limited leave=release came=grant",
 }
 RENAMED_METHODS = {f"wingbeat.{key}": value.split() for key, value in _RENAMED_METHODS.items()}
 
@@ -275,7 +276,10 @@ _MEMBERS = {
     "apps.backend": "app_ids",
     "apps.service": "app_service",
     "control.rpc.listing": "listing",
+    "control.services": "control_plane",
     "control.workflow.recovery": "recovery",
+    "plugins.process.results": "results",
+    "plugins.reusable.warm": "warm",
     "scheduling.claim": "claim",
     "scheduling.slots": "slots",
 }

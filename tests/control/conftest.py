@@ -140,7 +140,6 @@ class Plane:
     def __init__(self, control: ControlPlane, store: SqlStore, db: Any, storage: Any, url: str, logs: Logs) -> None:
         self.control, self.store, self.db, self.storage, self.url, self.logs = control, store, db, storage, url, logs
         self.environments: EnvironmentStore
-        self.waiting: list[tuple[str, bool]] = []
         self.runs = RunServiceClient(url)
         self.tracked = TrackedRunServiceClient(url)
         self.actions = ActionsServiceClient(url)
@@ -234,10 +233,17 @@ async def _compare_in_this_process(self: Any, request: worker.Request, uris: lis
 
 
 @pytest.fixture
+def more_options() -> dict[str, Any]:
+    """Further arguments of the `ControlPlane`."""
+    return {}
+
+
+@pytest.fixture
 async def plane(
     tmp_path: Path,
     database_at: Path | str,
     more_settings: dict[str, Any],
+    more_options: dict[str, Any],
     request: pytest.FixtureRequest,
     monkeypatch: pytest.MonkeyPatch,
 ) -> AsyncIterator[Plane]:
@@ -257,7 +263,6 @@ async def plane(
     logs = Logs()
     environments = EnvironmentStore(tmp_path / "images")
     here = Here(interpreter=sys.executable, python=f"{sys.version_info[0]}.{sys.version_info[1]}", sdk="2.12.1")
-    waiting: list[tuple[str, bool]] = []
     control = ControlPlane(
         store,
         db,
@@ -266,15 +271,14 @@ async def plane(
         settings,
         secret_key_file=tmp_path / "secret.key",
         logs=logs,
-        set_waiting=lambda action, waits: waiting.append((action.action, waits)),
         images=Environments(environments, here, None, NoBuilds(environments), private={}),  # type: ignore[arg-type]
         builder=Builder(command=("build", "{{.input}}"), force=("--force",), timeout=60, memory_limit="4Gi"),
+        **more_options,
     )
     await control.start()
     server = HttpServer(Application(control.apps, answering_pages(control.callbacks)))
     _, port = await server.start()
     plane = Plane(control, store, db, storage, f"http://127.0.0.1:{port}", logs)
-    plane.waiting = waiting
     plane.environments = environments
     yield plane
     await server.stop(2)

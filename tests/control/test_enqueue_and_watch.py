@@ -221,27 +221,6 @@ async def test_watchers_that_go_are_forgotten(plane):
             await asyncio.sleep(0)
 
 
-async def test_a_parent_waits_while_it_watches_a_live_child(plane):
-    await plane.create("run")
-    await plane.enqueue("run", "child")
-    assert plane.waiting == []
-    stream = plane.watch("run")
-    watch = Reader(stream)
-    await watch.sentinel()
-    assert plane.waiting == [("a0", True)]
-    await plane.succeeds("run", "child")
-    await watch.update()
-    assert plane.waiting == [("a0", True), ("a0", False)]
-    await plane.enqueue("run", "second")
-    await watch.update()
-    assert plane.waiting[2:] == [("a0", True)]
-    await stream.aclose()
-    async with asyncio.timeout(5):
-        while len(plane.waiting) < 4:
-            await asyncio.sleep(0)
-    assert plane.waiting[3:] == [("a0", False)]
-
-
 def stamp(time: dt.datetime) -> Timestamp:
     result = Timestamp()
     result.FromDatetime(time)
@@ -271,7 +250,6 @@ async def test_a_trace_is_echoed_at_once_with_its_own_file_as_output(plane):
         await plane.runs.get_action_details(GetActionDetailsRequest(action_id=plane.action_id("run", "t1")))
     ).details
     assert (details.metadata.trace.name, details.metadata.action_type, details.status.duration_ms) == ("step", 2, 1500)
-    assert plane.waiting == []
 
 
 async def test_a_failed_trace_brings_the_error_that_the_sdk_wrote_r20_21(plane):

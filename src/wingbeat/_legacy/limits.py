@@ -30,7 +30,7 @@ class Limits:
         return [InTurn(plugin, self._slots, noted=True) for plugin in plugins]
 
     def saw(self, old: TaskAction | None, new: TaskAction | None) -> None:
-        self._slots.on_watch_event(old, new)
+        self._slots.on_watch_event(old, new)  # type: ignore[attr-defined]
         action = new or old
         if action is None or (parent := action.parent_id) is None:
             return

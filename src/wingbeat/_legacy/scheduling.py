@@ -28,8 +28,11 @@ class Turns(ConcurrencySlots):
     def __init__(self, budget: Budget, admit: Callable[[], None], tell: Callable[[ActionId], None]) -> None:
         super().__init__(budget, admit, tell)
 
-    def _is_limited(self, request: SlotRequest) -> bool:
-        return _pending_group(request) is not None or super()._is_limited(request)
+    def is_limited(self, request: SlotRequest) -> bool:
+        return _is_limited(self, request)
+
+    def limits(self, turn: SlotRequest) -> bool:
+        return _is_limited(self, turn)
 
     def acquire(
         self, request: SlotRequest | None = None, *, held: bool = False, turn: Turn | None = None, had: bool = False
@@ -43,6 +46,11 @@ class Turns(ConcurrencySlots):
             self.budget.set_capacity(name, limit or None, pending_reason(limit))
             request = msgspec.structs.replace(request, capacities=(*request.capacities, name))
         return super().acquire(request, held=held or had)
+
+
+def _is_limited(slots: ConcurrencySlots, request: SlotRequest) -> bool:
+    has_capacity = bool(request.capacities or request.lasting) or _pending_group(request) is not None
+    return has_capacity or slots.budget.limits(request.queue, request.run_limit)
 
 
 def _pending_group(request: SlotRequest) -> Hashable:

@@ -62,7 +62,7 @@ from wingbeat.control.workflow.secret_versions import SecretVersions
 from wingbeat.control.workflow.submit import Submission
 from wingbeat.control.workflow.task_queues import LostQueues
 from wingbeat.control.workflow.tracked import TrackedRunApi, TrackedRuns
-from wingbeat.control.workflow.waiting import SetWaiting, Waiting
+from wingbeat.control.workflow.waiting import RunWaits
 from wingbeat.control.workflow.warnings import ChildWarnings
 from wingbeat.control.workflow.watches import Watches
 from wingbeat.database import Database, Records
@@ -74,7 +74,7 @@ from wingbeat.stores import Store
 class ControlPlane:
     """The services over one store, database and storage. `start` before the first request, `close` after the last.
 
-    `set_waiting` is for released callers; see `Waiting`. `images` knows the environments that
+    `run_waits` reports `run.wait()` to the engine. `images` knows the environments that
     were built, `builder` how one is. `secrets` are kept in the database if nowhere else.
     `apps` is what a server mounts.
     """
@@ -90,7 +90,7 @@ class ControlPlane:
         secret_key_file: Path,
         secrets: SecretKeeper | None = None,
         logs: LogSource | None = None,
-        set_waiting: SetWaiting | None = None,
+        run_waits: RunWaits | None = None,
         images: Images | None = None,
         builder: Builder | None = None,
     ) -> None:
@@ -101,7 +101,7 @@ class ControlPlane:
         self.grants = Grants(storage, records)
         self.feed = Feed(db)
         self.specs = Specs(records)
-        self.waiting = Waiting(set_waiting)
+        self.waiting = run_waits or RunWaits()
         self.projects = Projects(db, settings)
         self.vault = Vault(db, secret_key_file)
         self.log_links = LogLinks(settings.log_links, settings.public_url or settings.endpoint)

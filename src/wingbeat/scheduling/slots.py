@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable
 
 import msgspec
 
-from wingbeat.resources import ActionId, TaskAction
+from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget
 from wingbeat.scheduling.claim import LATE_START, PLUGIN_SLOT, SLOT, Claim
 from wingbeat.scheduling.reservations import Reservations
@@ -38,7 +38,10 @@ class SlotRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConcurrencySlots:
-    """Keeps at most one claim for each action in a budget, and requeues the action when that is admitted."""
+    """Keeps the concurrency slot of each action in a budget, and requeues the action when that is admitted.
+
+    An action has at most one slot. Its claim is in the budget only while the action has no local process.
+    """
 
     def __init__(self, budget: Budget, admit: Callable[[], None], requeue: Callable[[ActionId], None]) -> None:
         """`admit` must run the budget's admission and pass each admitted slot or reservation to `grant`, which calls
@@ -71,9 +74,6 @@ class ConcurrencySlots:
 
     def is_limited(self, request: SlotRequest) -> bool:
         """Whether a limit applies to the request."""
-        return self._is_limited(request)
-
-    def _is_limited(self, request: SlotRequest) -> bool:
         return bool(request.capacities or request.lasting) or self.budget.limits(request.queue, request.run_limit)
 
     def token_of(self, action: ActionId) -> str:
@@ -207,12 +207,6 @@ class ConcurrencySlots:
         """Release the action's slot, whichever attempt holds it."""
         if action in self._tokens:
             self.release(self._tokens[action])
-
-    def on_watch_event(self, old: TaskAction | None, new: TaskAction | None) -> None:
-        """A handler for the watch cache, so that a terminal or deleted action cannot leak its slot."""
-        action = new or old
-        if action is not None and (new is None or new.terminal):
-            self.forget(action.id)
 
     def grant(self, token: str) -> None:
         """Requeue the action whose slot or reservation the budget has admitted, or begin a late start."""

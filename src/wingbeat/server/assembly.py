@@ -29,6 +29,7 @@ from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.control.tenancy.secrets import KeyUnusable, SecretKeeper
 from wingbeat.control.workflow.pause_feed import PauseFeed
 from wingbeat.control.workflow.pauses import PauseService
+from wingbeat.control.workflow.waiting import RunWaits
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
 from wingbeat.resources import ROOT_ACTION, RunId
@@ -165,6 +166,10 @@ class Assembly(ABC):
     def backend_routes(self) -> list[Any]:
         """Routes of the control plane that only this back end has."""
         return []
+
+    def run_waits(self) -> RunWaits:
+        """How the control plane reports `run.wait()` to the engine: by default, through the record of `budget`."""
+        return RunWaits(declare=self.budget.waits.declare if self.budget else None)
 
     async def open_ownership(self) -> None:
         """`open_data` calls it before anything uses the storage. Call `own`, and then `claim`."""
@@ -375,6 +380,7 @@ class Assembly(ABC):
         options: dict[str, Any] = {
             "secret_key_file": settings.data_dir / "secrets.key",
             "logs": self.logs,
+            "run_waits": self.run_waits(),
             **self.control_options,
         }
         self._links = self.access.links(self.data_server) if self.access else self.data_server.signer

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
-from contextlib import aclosing, closing, nullcontext, suppress
+from contextlib import aclosing, suppress
 from typing import Any
 
 from flyteidl2.task.run_pb2 import RunSpec
@@ -17,7 +17,7 @@ from wingbeat.control.rpc.names import missing_action
 from wingbeat.control.rpc.redaction import hide_notifications
 from wingbeat.control.workflow.endings import CANCELLED
 from wingbeat.control.workflow.feed import Feed, News
-from wingbeat.control.workflow.waiting import Waiting
+from wingbeat.control.workflow.waiting import RunWaits
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.pacing import BATCH, paced
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionRecord, ActionType, RunId
@@ -32,7 +32,7 @@ class Watches:
         records: Records,
         specs: Specs,
         feed: Feed,
-        waiting: Waiting,
+        waiting: RunWaits,
         log_links: LogLinks,
         heartbeat: float,
         storage: Storage | None = None,
@@ -67,27 +67,21 @@ class Watches:
                 message.output_uri = empty_outputs = empty_outputs or await self._store_empty_outputs(parent.run_id)
             return message
 
-        watch = self._waiting.open(parent)
         with self._feed.children(parent) as changes:
-            if self._waiting.set_waiting is not None:
-                changes.on_record = watch.saw
-            try:
-                async for record in paced(await self._records.children(parent)):
-                    changes.offer(record)
-                async for record in paced(await changes.take(0)):
-                    if _is_told(record):
-                        yield await update(record)
-                yield SENTINEL
-                changes.can_wait = _goes_on
-                while True:
-                    changed = await changes.take(self._heartbeat, BATCH)
-                    told = [record for record in changed if _is_told(record)]
-                    for record in told:
-                        yield await update(record)
-                    if not told:
-                        yield SENTINEL
-            finally:
-                watch.close()
+            async for record in paced(await self._records.children(parent)):
+                changes.offer(record)
+            async for record in paced(await changes.take(0)):
+                if _is_told(record):
+                    yield await update(record)
+            yield SENTINEL
+            changes.can_wait = _goes_on
+            while True:
+                changed = await changes.take(self._heartbeat, BATCH)
+                told = [record for record in changed if _is_told(record)]
+                for record in told:
+                    yield await update(record)
+                if not told:
+                    yield SENTINEL
 
     async def _store_empty_outputs(self, run: RunId) -> str:
         """The URI of an empty `Outputs` message, for the run's traces that stored none; empty if it cannot be written.
@@ -122,15 +116,12 @@ class Watches:
 
     async def details(self, id: ActionId, watcher: ActionId | None = None) -> AsyncGenerator[Any, None]:
         """ActionDetails, as `record`. The task `watcher` waits for the action as a parent does for a child."""
-        with closing(self._waiting.open(watcher, id)) if watcher and watcher != id else nullcontext() as watch:
-            store = self._waiting.record
-            async with aclosing(self.record(id)) as records:
-                async for record in records:
-                    if watch:
-                        watch.saw(record)
-                        if store and watch.live and await store(watch.parent, id):
-                            store = None
-                    yield await self.details_of(record)
+        records = self.record(id)
+        if watcher and watcher != id:
+            records = self._waiting.during(watcher, id, records)
+        async with aclosing(records):
+            async for record in records:
+                yield await self.details_of(record)
 
     async def details_of(self, record: ActionRecord) -> Any:
         attempts = await self._records.attempts(record.id)

@@ -93,13 +93,6 @@ class Results:
         message = with_sandbox_hint(transition.error.message, self._storage.base_uri)
         return replace(transition, error=replace(transition.error, message=message))
 
-    async def left(self, context: TaskExecutionContext, status: ProcessStatus) -> Outcome | None:
-        """What its files say; None when it has left none. Only released callers use it."""
-        if status.killed != SHUTDOWN and not await self._storage.existing(context.paths.error, context.paths.outputs):
-            return None
-        transition = await self.transition(context, status)
-        return Outcome(transition.error, transition.phase is PluginPhase.RETRYABLE_FAILURE)
-
     async def clear(self, context: TaskExecutionContext) -> None:
         await clear(self._storage, context)
 

@@ -408,10 +408,6 @@ class WarmProcesses(abc.ABC, Generic[E]):
             if waiting and pool.admitted and pool.lacking():  # There is a need for one process more now.
                 self._tell(next(iter(pool.admitted)))
 
-    def set_waiting(self, id: ActionId, waiting: bool) -> None:
-        """Its released name."""
-        self._slots.budget.waits.mark(id, waiting)
-
     def _ended(self, name: str, end: Callable[[int], E]) -> tuple[Pool, list[str]]:
         """A process is gone. `end` makes what its actions are told, of how many there were. Returns its pool, and
         their tokens: these have to be told once it is forgotten."""

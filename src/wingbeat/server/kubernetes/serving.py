@@ -15,6 +15,7 @@ from wingbeat.apps.service import AppServing
 from wingbeat.control.tenancy.cluster_secrets import ClusterKeeper
 from wingbeat.control.upstream.remote_cache import RemoteCatalog
 from wingbeat.control.upstream.reporting import EventsReceiver
+from wingbeat.control.workflow.waiting import RunWaits
 from wingbeat.database import Records
 from wingbeat.engine import utc_now
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Unreachable, load_credentials
@@ -209,7 +210,9 @@ class ClusterServer(_OnKubernetes):
             own_control_plane=True,
         )
         self.logs.shared_place, self.logs.masks = self.engine.shared_place, self.engine.masks
-        self.control.waiting.record = partial(record_wait, self.store, self.settings.queue_settings)
+
+    def run_waits(self) -> RunWaits:
+        return RunWaits(record=partial(record_wait, self.store, self.settings.queue_settings))
 
     async def wait(self, stop: asyncio.Event) -> None:
         """Services route to a pod for a moment after its deletion. A preStop hook would cover that too, but the pod

@@ -253,7 +253,6 @@ class Server(Assembly):
         plugins += jobs
         options = {"storage": self.storage, "backend": Backend(slots=self.machine.turns), **self.engine_options()}
         self.controller = build_engine(settings, self.store, plugins, mask=attempts.masking, **options)
-        self.control.waiting.declare = self.controller.waits.declare
         self.usage_probe = ProcessMetrics(self.machine, self._in_worker)
         self.machine.on_change(self._requeue)
         await self.reusable.replicas.start(self._requeue)
