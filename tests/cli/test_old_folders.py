@@ -1,9 +1,11 @@
 """Commands on a data folder from before 0.4 mean what they meant in 0.3, until its owner opts in."""
 
 import base64
+import functools
 import json
 import os
 import shutil
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -28,7 +30,15 @@ COMMANDS += ["watch r"]
 
 def used_by(history, path):
     DataFolder(path).prepare()
-    migrate_in_use(str(path / "wingbeat.db"), HISTORIES[history])
+    (path / "wingbeat.db").write_bytes(database_after(history))
+
+
+@functools.cache
+def database_after(history):
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, "wingbeat.db")
+        migrate_in_use(str(path), HISTORIES[history])
+        return path.read_bytes()
 
 
 def migrate_in_use(database, schemas):
@@ -152,6 +162,7 @@ def test_a_folder_of_unknown_age_is_refused_only_where_its_age_matters(data, sen
     assert len(sent) == 1 and error.exit_code == 2 and "follow_flyte" in error.message
 
 
+@pytest.mark.postgresql
 @pytest.mark.parametrize(("schemas", "endpoint"), [([23, 27], LOCAL), ([27], "https://team")])
 def test_the_age_is_read_from_postgresql_too(schemas, endpoint, postgresql_url, data, sent):
     migrate_in_use(postgresql_url, schemas)
