@@ -39,6 +39,7 @@ def one():  # A remark.
 
 
 def test_no_source_file_has_more_than_500_lines_of_code():
-    lengths = {str(path.relative_to(SOURCE)): lines_of_code(path.read_text()) for path in SOURCE.rglob("*.py")}
-    assert lengths
+    sources = {str(path.relative_to(SOURCE)): path.read_text() for path in SOURCE.rglob("*.py")}
+    assert sources
+    lengths = {name: lines_of_code(source) for name, source in sources.items() if source.count("\n") >= 500}
     assert {name: lines for name, lines in lengths.items() if lines > 500} == {}

@@ -45,6 +45,8 @@ BUGS = {
 }
 FIRST_SEEDS = {
     "a slow epilog is not awaited": 112,
+    "a requeued job is not noticed": 71,
+    "result files are ignored": 13,
     "sacct is believed for a reused id": 42,
     "a reused id is cancelled": 229,
 }

@@ -45,7 +45,9 @@ class ProcessGuard:
 
     def __init__(self):
         self._started = []
-        sys.addaudithook(self._audit)
+
+    def pytest_collection_finish(self):
+        sys.addaudithook(self._audit)  # Not earlier, because imports raise many audit events.
 
     def _audit(self, event, arguments):
         if event in ("subprocess.Popen", "tests.fork"):
