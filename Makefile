@@ -9,7 +9,7 @@ WORKERS ?= -n auto --maxprocesses 8
 # Otherwise hundreds of test processes would compile the same modules.
 quick test: export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: demo quick test setup lint format types console layers rules docs site site-serve pictures lock clean bench bench-page
+.PHONY: demo quick test default-tests checks setup lint format types console layers rules docs site site-serve pictures lock clean bench bench-page
 
 demo: setup
 	@$(BIN)/python scripts/demo.py
@@ -17,8 +17,14 @@ demo: setup
 quick: lint
 	@$(BIN)/pytest $(WORKERS) --stage default --ignore tests/conformance
 
-test: setup lint types layers rules site
+# The static checks run one after the other, beside the tests.
+test: setup
+	@$(MAKE) --no-print-directory --keep-going --jobs 2 default-tests checks
+
+default-tests: $(STAMP)
 	@$(BIN)/pytest $(WORKERS) --stage default
+
+checks: lint types layers rules site
 
 setup: $(STAMP)
 	@$(BIN)/python console/bundle.py
@@ -42,7 +48,7 @@ console: $(STAMP)
 	@$(BIN)/python console/check.py
 
 layers: $(STAMP)
-	@$(BIN)/lint-imports
+	@$(BIN)/lint-imports --no-logo
 
 rules: $(STAMP)
 	@$(BIN)/python scripts/rules.py

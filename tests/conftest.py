@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import hypothesis
 import pytest
 import structlog
-from tests.support import certificates, commands, stages
+from tests.support import certificates, commands, stages, syncs
 
 if TYPE_CHECKING:
     from kubernetes_server import ApiServer
@@ -58,6 +58,13 @@ def pytest_addoption(parser):
     parser.addoption("--stage", choices=("default", "processes"), help="run only the tests of this stage of the gate")
 
 
+@pytest.hookimpl(wrapper=True, optionalhook=True)
+def pytest_xdist_auto_num_workers(config):
+    """The tests of `make test` wait for timers, threads and a server so often that a core would stay half idle."""
+    cores = yield
+    return cores + 1 if config.getoption("stage") == "default" else cores
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config):
     if config.getoption("stage") == "default":
@@ -77,6 +84,12 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.knative)
         if (needs := item.get_closest_marker("needs")) and not _available(needs.args[0]):
             item.add_marker(pytest.mark.skip(reason=f"NOT RUN: needs {needs.args[0]}"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    with syncs.skipped() if stages.stage_of(item) == "default" else contextlib.nullcontext():
+        return (yield)
 
 
 @pytest.hookimpl(tryfirst=True)
