@@ -60,6 +60,10 @@ class BackEnd:
     def start(self, program, task):
         return self.server.start(program, task, CONTRACT_REUSABLE="1" * self.reusable)
 
+    def skip_without_memory_limits(self):
+        if hasattr(self.server, "cluster"):
+            self.server.cluster.skip_without_memory_limits()
+
     def interrupt(self, run):
         """End the launch of the run's root action, a task of the environment `shipping`, whose children have ended."""
         server = self.server

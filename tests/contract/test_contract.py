@@ -33,11 +33,13 @@ def test_an_ending_means_the_same(back_end):
 
 
 def test_a_memory_kill_anywhere_is_oom_killed_and_spares_the_next_task(back_end):
+    back_end.skip_without_memory_limits()
     expected = dict.fromkeys(MEMORY_KILLS, "OOMError OOMKilled") | {"returns": "returned"}
     assert back_end.run("endings", "--ways", ",".join(expected)) == expected
 
 
 def test_a_retry_after_a_memory_kill_gets_more_memory(back_end):
+    back_end.skip_without_memory_limits()
     assert back_end.run("needs_more") == "attempt 1"
 
 

@@ -161,7 +161,8 @@ def test_slurm_ends_the_job(chosen, cause, server):
     cluster.shell("scancel --user=user1")  # idle pilots of other tests
     until(lambda: not cluster.jobs(), 60, cluster.jobs, interval=0.5)
     few = ["raises"] if chosen.reusable else ["raises", FINISHED]
-    victims = Victims(chosen, few if cause is Cause.NODE_LOST else BEHAVIOURS, queue="low")
+    possible = [each for each in BEHAVIOURS if each != MEMORY or cluster.limits_memory]
+    victims = Victims(chosen, few if cause is Cause.NODE_LOST else possible, queue="low")
     jobs = cluster.jobs("R")
     ids, nodes = {job["id"] for job in jobs}, sorted({job["node"] for job in jobs})
     with server_is(server, chosen.server), contextlib.ExitStack() as stack:
@@ -184,5 +185,6 @@ def test_slurm_ends_the_job(chosen, cause, server):
 @on("Slurm job")
 def test_a_memory_kill_of_the_supervisor_is_the_tasks(chosen):
     """As under OOMKillStep, which needs cgroup v2."""
+    chosen.skip_without_memory_limits()
     error = chosen.server.go("ends", "takes_its_supervisor_along")["root"]["error"]
     assert (error["code"], error["kind"]) == ("OOMKilled", "USER"), error

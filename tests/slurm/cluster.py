@@ -11,6 +11,7 @@ import time
 from importlib.metadata import version
 from pathlib import Path
 
+import pytest
 from tests.support.reader import READBACK
 from tests.support.result import Result
 from tests.support.server import Server
@@ -142,6 +143,15 @@ class Cluster:
 
     def control(self, *arguments):
         subprocess.run([SCRIPT, *arguments], env=self._env, check=True, stdin=subprocess.DEVNULL)
+
+    @property
+    def limits_memory(self):
+        """Only on a machine with cgroup v1. Elsewhere, Slurm tracks a job's processes by their parents."""
+        return (self.folder / "state/cgroup/memory").exists()
+
+    def skip_without_memory_limits(self):
+        if not self.limits_memory:
+            pytest.skip("NOT RUN: the Slurm test cluster limits memory only with cgroup v1")
 
     def prefix(self, where="login"):
         """The words that run a command as `[USER@]HOST`."""

@@ -37,6 +37,15 @@ unpack() {
     touch "$CLUSTER_PACKAGES/complete"
 }
 
+# Slurm's plugin for cgroup v2 wants a scope from systemd, which the hosts do not run. So only v1 can enforce limits.
+has-cgroups() {
+    local name
+    for name in "${CONTROLLERS[@]}"; do
+        [[ -e /sys/fs/cgroup/$name/tasks ]] || return 1
+    done
+    [[ ${CLUSTER_CGROUPS:-1} == 1 ]]
+}
+
 configure() {
     local host user name id=61001
     mkdir -p "$STATE"/{etc,conf,log,pid,cgroup,spool,db,shared}
@@ -92,7 +101,7 @@ PartitionName=scavenger Nodes=node[1-3] DefaultTime=10 MaxTime=60 PriorityTier=1
 END
     echo "NodeName=node3 Name=gpu Type=a100 File=/run/gpu[0-1]" >"$STATE/conf/gres.conf"
     echo CgroupPlugin=cgroup/v1 >"$STATE/conf/cgroup.conf"  # slurmd fails if it has to detect the version
-    if [[ -d /sys/fs/cgroup/freezer && ${CLUSTER_CGROUPS:-1} == 1 ]]; then
+    if has-cgroups; then
         printf '%s\n' ProctrackType=proctrack/cgroup TaskPlugin=task/cgroup >>"$STATE/conf/slurm.conf"
         printf '%s\n' Constrain{RAMSpace,SwapSpace,Devices}=yes >>"$STATE/conf/cgroup.conf"
         # Below the caller's own cgroups, so that the caller's limits still apply.
@@ -246,10 +255,10 @@ down() {
 
 ((EUID == 0)) || die "run as root"
 case ${1:-}/$# in
-    unpack/1 | up/1 | down/1) "$1" ;;
+    unpack/1 | has-cgroups/1 | up/1 | down/1) "$1" ;;
     boot/2 | crash/2) [[ $2 != head ]] || die "head holds the network; stop its daemons instead"; "$1" "$2" ;;
     _init/2) [[ $$ == 1 ]] || die "_init is internal"; init "$2" ;;
     exec/[12]) die "usage: cluster.sh exec [USER@]HOST COMMAND..." ;;
     exec/*) on "${@:2}" ;;
-    *) die "usage: cluster.sh unpack | up | down | exec [USER@]HOST COMMAND... | crash HOST | boot HOST" ;;
+    *) die "usage: cluster.sh unpack | has-cgroups | up | down | exec [USER@]HOST COMMAND... | crash HOST | boot HOST" ;;
 esac

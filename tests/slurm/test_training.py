@@ -65,10 +65,17 @@ def test_a_rank_that_takes_long_to_exit_does_not_fail_the_attempt(server):
 
 
 def test_the_error_is_that_of_the_rank_that_died_and_not_of_its_peer(server):
-    done = server.go("clustered", "deaths", timeout=200)
-    raised, late, segfault, memory = succeeded(done)[0]
+    done = server.go("clustered", "deaths", "--ways", "raise,late,segfault", timeout=200)
+    raised, late, segfault = succeeded(done)[0]
     assert raised == late and raised.endswith("rank 1 on node2: *** has expired")
     assert segfault == "SIGSEGV: rank 1 on node2: the task crashed with SIGSEGV"
+    assert {each["attempts"] for each in done["actions"].values()} == {1}
+
+
+def test_the_error_is_that_of_the_rank_that_exceeded_its_memory(server):
+    server.cluster.skip_without_memory_limits()
+    done = server.go("clustered", "deaths", "--ways", "memory", timeout=200)
+    (memory,) = succeeded(done)[0]
     assert memory.startswith("OOMKilled") and "node2: the task exceeded its memory limit of 600 MiB" in memory
     assert {each["attempts"] for each in done["actions"].values()} == {1} and "Connection" not in memory
 

@@ -94,14 +94,14 @@ def dies(how: str) -> str:
 
 
 @driver.task
-async def deaths() -> list[str]:
+async def deaths(ways: str) -> list[str]:
     async def error_of(how: str) -> str:
         try:
             return await dies.override(retries=int(how == "late")).aio(how)
         except flyte.errors.BaseRuntimeError as error:
             return f"{error.code}: {error}"
 
-    return list(await asyncio.gather(*map(error_of, ("raise", "late", "segfault", "memory"))))
+    return list(await asyncio.gather(*map(error_of, ways.split(","))))
 
 
 @singles.task(interruptible=True)
