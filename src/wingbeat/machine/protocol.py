@@ -10,7 +10,7 @@ import asyncio
 import datetime as dt
 import enum
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol
+from typing import Any, Protocol
 
 import msgspec
 import structlog
@@ -63,6 +63,36 @@ class Cause(enum.StrEnum):
     PREEMPTED = "preempted"
     """A scheduler gave its resources to other work."""
     SERVER_STOPPED = "server stopped"
+
+
+class ExitFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """How a process, pod or job ended, in the terms that every back end shares.
+
+    It is the base of a Slurm job's stored `End`, of `ProcessStatus`, and of the attempt contract's `Exit`. Each is made
+    from the one before with `exit_facts`, so a field that is added here reaches the contract. It needs a default,
+    because stored records lack it.
+    """
+
+    cause: Cause = Cause.EXITED
+    detail: str = ""
+    """The message for its cause: what happened to which job or pod. Without a cause, it describes a loss."""
+    error_code: str = ""
+    """The back end's own code for its cause, a loss or an external kill. It changes nothing but the code."""
+    signal: int | None = None
+    out_of_memory: bool = False
+    """Any of its processes was killed for lack of memory. This overrides every other cause."""
+    disk_full: bool = False
+    """The host's disk was full."""
+    error: ErrorInfo | None = None
+    """A refusal to start it, or a termination that no `Cause` describes. It overrides the task's error file."""
+    failure: ErrorInfo | None = None
+    """What the back end knows of a command that failed by itself. The task's error file overrides it."""
+    place: str = ""
+    """The rank that failed first, in a job with several nodes. The files are rank 0's, so they do not count."""
+
+    def exit_facts(self) -> dict[str, Any]:
+        """The fields of this base class, as keyword arguments for another subclass."""
+        return {name: getattr(self, name) for name in ExitFacts.__struct_fields__}
 
 
 class Mount(msgspec.Struct, frozen=True, array_like=True):
@@ -194,8 +224,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
         return org, project, domain
 
 
-class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The status of a launch, as `Machine.observe` returns it."""
+class ProcessStatus(ExitFacts, frozen=True, kw_only=True, omit_defaults=True):
+    """The status of a launch, as `Machine.observe` returns it. The inherited fields are set once it has ended."""
 
     state: ProcessState
     reason: str = ""
@@ -205,12 +235,8 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     started_at: dt.datetime | None = None
     ended_at: dt.datetime | None = None
     exit_code: int | None = None
-    signal: int | None = None
-    out_of_memory: bool = False
     killed: str = ""
     """Why *we* ended it (`abort`, `timeout`, ...); empty when we did not."""
-    disk_full: bool = False
-    """There was no room left on the disk when it ended."""
     max_rss: int = 0
     """Bytes."""
     cpu_seconds: float = 0.0
@@ -221,8 +247,6 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """Where it runs, if that is not this computer."""
     deadline: dt.datetime | None = None
     """When its host will terminate it."""
-    error: ErrorInfo | None = None
-    """Why it was `refused`, or the termination of a job that an earlier release has recorded."""
     refused: bool = False
     """It never started, and another launch would get the same `error`."""
     address: tuple[str, int] | None = None
@@ -231,12 +255,6 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """Its host has begun to terminate it."""
     frozen: bool = False
     """The program of its `Service` is stopped, though its job runs."""
-    cause: Cause = Cause.EXITED
-    """This field and those below are as in the contract's `Exit`. A `detail` without a cause describes a loss."""
-    detail: str = ""
-    error_code: str = ""
-    failure: ErrorInfo | None = None
-    place: str = ""
 
 
 class Machine(Protocol):

@@ -10,7 +10,7 @@ import msgspec
 
 from wingbeat.database.samples import Point
 from wingbeat.machine import APP_TOKEN, LaunchSpec, ProcessState, ProcessStatus
-from wingbeat.machine.protocol import BatchJob, Cause
+from wingbeat.machine.protocol import BatchJob, ExitFacts
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind
 from wingbeat.slurm.commands import Row
 
@@ -20,31 +20,26 @@ ENDED_STATES = frozenset(
 SUSPENDED = "suspended by Slurm"
 
 
-class End(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The fields up to `failure` come from the supervisor. Those of `ProcessStatus` have the same meaning."""
+class End(ExitFacts, frozen=True, kw_only=True, omit_defaults=True):
+    """How a job ended. Its supervisor reports it, causes.py adds Slurm's cause, and the job's `Record` stores it.
+
+    Fields that `ProcessStatus` has too mean the same."""
 
     ended_at: float
     code: int | None = None
-    signal: int | None = None
     max_rss: int = 0
     cpu_seconds: float = 0.0
-    out_of_memory: bool = False
     terminated: bool = False
     """The supervisor got SIGTERM."""
     lost_nodes: tuple[str, ...] = ()
     """Their supervisors disappeared."""
-    place: str = ""
-    failure: ErrorInfo | None = None
-    cause: Cause = Cause.EXITED
-    detail: str = ""
-    error_code: str = ""
-    error: ErrorInfo | None = None
     refused: bool = False
     killed: str = ""
 
     def __post_init__(self) -> None:
         if self.error is not None and not self.error.code:  # How the jobs of earlier releases name a rank.
-            self.place, self.error = self.error.message, None
+            msgspec.structs.force_setattr(self, "place", self.error.message)
+            msgspec.structs.force_setattr(self, "error", None)
 
     @property
     def got_sigterm(self) -> bool:
@@ -195,18 +190,11 @@ class JobState(msgspec.Struct, frozen=True, kw_only=True):
                 reason="",
                 ended_at=_time(end.ended_at),
                 exit_code=end.code,
-                signal=end.signal,
-                out_of_memory=end.out_of_memory,
                 killed=end.killed,
                 max_rss=end.max_rss,
                 cpu_seconds=end.cpu_seconds,
-                error=end.error,
                 refused=end.refused,
-                cause=end.cause,
-                detail=end.detail,
-                error_code=end.error_code,
-                failure=end.failure,
-                place=end.place,
+                **end.exit_facts(),
             )
         if self.started:
             return facts

@@ -16,6 +16,7 @@ from flyteidl2.core import execution_pb2
 from google.protobuf.message import DecodeError
 from msgspec.structs import replace
 
+from wingbeat.machine.protocol import ExitFacts
 from wingbeat.plugins.attempt.causes import DISK_LIMIT as DISK_LIMIT
 from wingbeat.plugins.attempt.causes import OOM_KILLED as OOM_KILLED
 from wingbeat.plugins.attempt.causes import RULES, Cause, Charge
@@ -39,33 +40,17 @@ _SIGNAL_OF_CODE = {128 + each: each for each in (*CRASHES, *_KILLS)} | {256 - ea
 _LATE_START = "Controller thread failed to start in time"
 
 
-class Exit(msgspec.Struct, frozen=True, kw_only=True):
-    """Why and how an attempt's command ended, as its back end saw it."""
+class Exit(ExitFacts, frozen=True, kw_only=True):
+    """Why and how an attempt's command ended: the `ExitFacts` that its back end saw, and their circumstances."""
 
-    cause: Cause = Cause.EXITED
-    detail: str = ""
-    """The message for its cause, or for a loss: what happened to which job or pod."""
-    error_code: str = ""
-    """The back end's own code for its cause, a loss or an external kill. It changes nothing but the code."""
     code: int | None = None
     """Give this or `signal` with any cause, if it is known. Without them, a terminated task's outputs do not count."""
-    signal: int | None = None
-    out_of_memory: bool = False
-    """Any of its processes was killed for lack of memory. This overrides every other cause."""
     memory_limit: int | None = None
     """The limit that applied, in bytes, if it is known. 0 means that there was none, so the host ran out."""
     lost: str = ""
     """Why its exit status is unknown, although nothing is known to have terminated it."""
     stopped: bool = False
     """The released form of `Cause.SERVER_STOPPED`."""
-    disk_full: bool = False
-    """The host's disk was full."""
-    error: ErrorInfo | None = None
-    """A termination that no `Cause` describes. Like those, it overrides the task's error file."""
-    failure: ErrorInfo | None = None
-    """What the back end knows of a command that failed by itself. The task's error file overrides it."""
-    place: str = ""
-    """The rank that failed first, in a job with several nodes. The files are rank 0's, so they do not count."""
     always_uploads: bool = False
     """Another process stores the outputs, even if the command failed."""
     subject: str = "process"

@@ -25,20 +25,16 @@ SHUTDOWN = "shutdown"
 
 
 def exit_of(status: ProcessStatus, memory_limit: int = 0) -> Exit:
-    lost = (status.reason or "its exit status is unknown") if status.state is ProcessState.LOST else ""
+    """The status of a launch that has ended, for the attempt contract. A `memory_limit` of 0 is none."""
+    lost = status.detail if status.cause is Cause.EXITED else ""
+    if status.state is ProcessState.LOST:
+        lost = status.reason or "its exit status is unknown"
+    errors = {"error": _with_short_traceback(status.error), "failure": _with_short_traceback(status.failure)}
     exit = Exit(
-        cause=status.cause,
-        detail=status.detail,
-        error_code=status.error_code,
+        **status.exit_facts() | errors,
         code=status.exit_code,
-        signal=status.signal,
-        out_of_memory=status.out_of_memory,
         memory_limit=None if status.host and not memory_limit else memory_limit,  # A scheduler has default limits.
-        lost=lost or (status.detail if status.cause is Cause.EXITED else ""),
-        disk_full=status.disk_full,
-        error=_with_short_traceback(status.error),
-        failure=_with_short_traceback(status.failure),
-        place=status.place,
+        lost=lost,
         at=status.ended_at,
         remote=bool(status.host),
     )
