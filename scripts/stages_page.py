@@ -17,9 +17,8 @@ TEXT = """\
 the paths that it guards, and what each need means.
 
 The seconds are those that `.ci/run` printed on two cores of an Intel Xeon at 2 GHz, with Python 3.11.7 and the needed
-programs cached; `slurm-ml`, `cluster-serving`, `cluster-builds` and the stages with CPU seconds ran on a
-faster AMD EPYC.
-Another stage ran at the same time, so a stage alone is faster.
+programs cached; the stages with CPU seconds ran on a faster AMD EPYC.
+Another stage ran at the same time, so a stage alone is faster. Some figures are sums of commands that were timed apart.
 
 ## The gate
 

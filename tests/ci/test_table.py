@@ -68,10 +68,13 @@ def test_every_direct_dependency_has_tests_that_run_with_its_other_versions():
 @pytest.mark.parametrize(
     ("stage", "test"),
     [
-        ("lowest", "control/test_scheduler.py::test_a_stored_six_field_trigger_keeps_firing_and_warns_once"),
-        ("lowest", "images/test_layers.py::test_of_pip_packages__a_replaced_module_does_not_run_the_earlier_bytecode"),
-        ("newest", "cli/test_everyday.py::test_tasks_apps_and_commands_work_without_linux_interfaces"),
-        ("newest", "golden/test_apps.py"),
+        ("dependencies", "control/test_scheduler.py::test_a_stored_six_field_trigger_keeps_firing_and_warns_once"),
+        (
+            "dependencies",
+            "images/test_layers.py::test_of_pip_packages__a_replaced_module_does_not_run_the_earlier_bytecode",
+        ),
+        ("dependencies", "cli/test_everyday.py::test_tasks_apps_and_commands_work_without_linux_interfaces"),
+        ("dependencies", "golden/test_apps.py"),
         (
             "auth",
             "conformance/test_tracked.py::test_a_tracked_run_is_read_back_and_shown_at_the_link_that_the_cli_prints",
@@ -86,7 +89,7 @@ def test_a_test_that_failed_only_in_a_mode_still_runs_in_it(stage, test):
     assert {file, f"tests/{test}"} & set(TABLE.stages[stage].run.split())
 
 
-def test_the_image_python_stage_uses_the_python_of_the_containerfile():
+def test_the_stage_dependencies_finds_the_python_of_the_containerfile():
     printed = subprocess.check_output(["bash", "-c", ". .ci/functions.sh; image_python"], cwd=ROOT, text=True)
     assert f"/python:{printed.strip()}-slim" in (ROOT / "deploy" / "Containerfile").read_text()
 
@@ -95,12 +98,12 @@ def test_the_image_python_stage_uses_the_python_of_the_containerfile():
     ("path", "wanted", "unwanted"),
     [
         ("docs/tasks/data.md", {"default"}, {"kubernetes", "s3"}),
-        ("src/wingbeat/apps/knative/backend.py", {"knative", "node"}, {"fuzz", "libraries"}),
-        ("src/wingbeat/engine/decide.py", {"simulation", "faults", "ha"}, {"simulation-short", "oidc"}),
-        ("tests/pages/browser.py", {"browser", "oidc", "clients"}, {"s3"}),
-        ("tests/storage/s3_server.py", {"s3", "helm", "node"}, {"browser"}),
-        ("scripts/tool_cache.py", {"kubernetes", "helm", "s3", "install", "frameworks"}, {"fuzz"}),
-        ("requirements.lock", {"lowest", "newest", "install"}, {"wheel"}),
+        ("src/wingbeat/apps/knative/backend.py", {"kubernetes-slow", "node"}, {"faults", "libraries"}),
+        ("src/wingbeat/engine/decide.py", {"simulation", "faults", "ha"}, {"oidc"}),
+        ("tests/pages/browser.py", {"browser", "oidc", "ingress"}, {"s3"}),
+        ("tests/storage/s3_server.py", {"s3", "cluster", "node"}, {"browser"}),
+        ("scripts/tool_cache.py", {"kubernetes", "node", "s3", "install", "frameworks"}, {"faults"}),
+        ("requirements.lock", {"dependencies", "install"}, {"wheel"}),
     ],
 )
 def test_a_change_selects_its_stages(path, wanted, unwanted):

@@ -19,7 +19,7 @@ from wingbeat.apps.local.proxy.plane import ProxyDataPlane
 
 KINDS = [pytest.param(EnvoyDataPlane, id="envoy"), pytest.param(ProxyDataPlane, id="proxy")]
 PROXY_IN_GATE = ("test_access", "test_callers", "test_decision", "test_hostile")
-"""For the other files, the fallback proxy is tested by the stage `proxy`."""
+"""For the other files, the fallback proxy is tested by the stage `ingress`."""
 
 
 def pytest_itemcollected(item):

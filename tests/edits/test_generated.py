@@ -1,4 +1,4 @@
-"""Generated programs are edited at random, and really run. The stage `edits` has more seeds."""
+"""Generated programs are edited at random, and really run. The stage `replay` has more seeds."""
 
 import pytest
 from tests.edits.programs import Program

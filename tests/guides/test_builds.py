@@ -1,4 +1,4 @@
-"""docs/kubernetes/images.md, and the wine tutorial in a built image. Run them with `.ci/run cluster-builds`."""
+"""docs/kubernetes/images.md, and the wine tutorial in a built image. Run them with `.ci/run cluster`."""
 
 import gzip
 import json

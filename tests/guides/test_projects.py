@@ -1,4 +1,4 @@
-"""docs/kubernetes/projects.md on an installation in use, and then Kueue. Run them with `.ci/run cluster-projects`."""
+"""docs/kubernetes/projects.md on an installation in use, and then Kueue. Run them with `.ci/run cluster`."""
 
 import ast
 import json

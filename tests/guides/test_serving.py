@@ -1,4 +1,4 @@
-"""An app that acts as its caller, and the debugger, behind Kourier. Run them with `.ci/run cluster-serving`."""
+"""An app that acts as its caller, and the debugger, behind Kourier. Run them with `.ci/run cluster`."""
 
 import io
 import re

@@ -1,4 +1,4 @@
-"""A real Kueue on the API server, with a simulated node. Run these tests with `.ci/run kueue`."""
+"""A real Kueue on the API server, with a simulated node. Run these tests with `.ci/run kubernetes-slow`."""
 
 import kueue_server
 import operator_definitions

@@ -1,4 +1,4 @@
-"""Run them with `.ci/run projects`."""
+"""Run them with `.ci/run kubernetes-slow`."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""Root ignores modes, so the stage `purge` runs these as another user. tests/slurm has the job folder."""
+"""Root ignores modes, so the stage `s3` runs these as another user. tests/slurm has the job folder."""
 
 import os
 import shutil

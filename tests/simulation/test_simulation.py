@@ -1,4 +1,4 @@
-"""The simulation itself. The stage `simulation-short` runs its seeds; see README.md."""
+"""The simulation itself. The stage `smoke` runs its seeds; see README.md."""
 
 import os
 import subprocess

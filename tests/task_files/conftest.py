@@ -1,4 +1,4 @@
-"""Root ignores modes, so the stage `task-files` runs these tests as another user."""
+"""Root ignores modes, so the stage `isolation` runs these tests as another user."""
 
 import subprocess
 
