@@ -20,7 +20,7 @@ def request(name, **fields):
 async def test_a_plugin_that_launches_under_the_engines_slot_is_counted_once(folders):
     async with folders.running(budget=BUDGET) as machine:
         slots = machine.turns
-        slots.describe = lambda id: request(id.action)
+        slots.set_description(action("a"), request("a"))
         assert slots.acquire(request("a")) == ""
         await machine.launch(folders.python("a", SLEEP))
         await machine.launch(folders.python("helper", SLEEP, action=action("a")))
@@ -38,7 +38,7 @@ async def test_a_launch_that_waits_for_resources_holds_no_slot(folders):
     async with folders.running(budget=BUDGET) as machine:
         slots = machine.turns
         await machine.launch(folders.python("large", SLEEP, memory=4 * GIB))
-        slots.describe = lambda id: request(id.action)
+        slots.set_description(action("a"), request("a"))
         assert slots.acquire(request("a")) == ""
         await machine.launch(folders.python("a", SLEEP, memory=GIB))
         assert slots.acquire(request("b")) == ""
@@ -50,11 +50,8 @@ async def test_a_launch_that_waits_for_resources_holds_no_slot(folders):
 
 async def test_a_pause_holds_a_queued_launch_but_no_running_attempt_and_nothing_without_an_action(folders):
     async with folders.running(budget=BUDGET) as machine:
-        requests = {
-            action("new"): request("new"),
-            action("old"): SlotRequest(token="", action=action("old"), running=True),
-        }
-        machine.turns.describe = requests.get
+        machine.turns.set_description(action("new"), request("new"))
+        machine.turns.set_description(action("old"), SlotRequest(token="", action=action("old"), running=True))
         await machine.launch(folders.python("large", SLEEP, cpus=4))
         for token in ("new", "old", "build"):
             await machine.launch(folders.python(token, SLEEP))

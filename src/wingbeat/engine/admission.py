@@ -72,7 +72,7 @@ class Admission:
         requeue: Callable[[ActionId], None],
         is_held_back: Callable[[ActionId], bool] = lambda id: False,
     ) -> None:
-        self._backend, self._find, self._is_held_back = backend, find, is_held_back
+        self._backend, self._is_held_back = backend, is_held_back
         self.pauses, self._given = Pauses(), set[Pause]()
         self._slots = slots = backend.slots or ConcurrencySlots.of(Budget(backend.capacity), requeue)
         self._budget, self.waits = slots.budget, slots.budget.waits
@@ -83,7 +83,6 @@ class Admission:
         """The priorities of the actions that have a head start, until they are reconciled."""
         self._priorities: Counter[int] = Counter()
         self._head_start: asyncio.TimerHandle | None = None
-        slots.describe = self._describe
 
     def start(self, actions: Iterable[TaskAction] = ()) -> None:
         """Call it after `adopt` for every live action, and before any is reconciled."""
@@ -195,7 +194,7 @@ class Admission:
         """Queue for the slot of the action's current launch. Returns why it must wait; empty once it may go on."""
         if plugin.uses_machine or (self._stalls.is_withheld(action.id) and self._has_slot(action, state)):
             return ""  # Its launch claims the slot together with its resources, or has ended.
-        request = _request(action, state)
+        request = _request(action, _token(action, state))
         if context is not None:
             phase = PluginPhase.of_wire_name(action.status.plugin_phase)
             scheduled = phase not in _PENDING and state.plugin is not None
@@ -279,10 +278,6 @@ class Admission:
             return True
         return by_flyte or self._backend.has_launch(action, state.generation)
 
-    def _describe(self, id: ActionId) -> SlotRequest | None:
-        action = self._find(id)
-        return None if action is None else _request(action, read_state(action))
-
     # -- waiting parents ---------------------------------------------------------------------------------------------
 
     def on_watch_event(self, old: TaskAction | None, new: TaskAction | None) -> None:
@@ -290,6 +285,7 @@ class Admission:
         action = new or old
         assert action is not None
         id, live = action.id, new is not None and not new.terminal
+        self._slots.set_description(id, None if new is None else _request(new))
         if (token := self._slots.token_of(id)) and token.startswith(ENGINE_TOKEN):
             if not live or token != _token(action, read_state(action)):  # It is in backoff, or suspended.
                 self.release(id)
@@ -322,10 +318,10 @@ def _token(action: TaskAction, state: EngineState) -> str:
     return f"{ENGINE_TOKEN}{action.id}/{action.metadata.uid}/{state.generation}"
 
 
-def _request(action: TaskAction, state: EngineState) -> SlotRequest:
+def _request(action: TaskAction, token: str = "") -> SlotRequest:
     notes = action.metadata.annotations
     return SlotRequest(
-        token=_token(action, state),
+        token=token,
         action=action.id,
         depth=_number(action, ANNOTATION_DEPTH),
         queue=notes.get(ANNOTATION_QUEUE, ""),

@@ -45,6 +45,7 @@ from wingbeat.machine.system.scratch import PrivateFolder, Scratch
 from wingbeat.machine.system.usage import TreeUsage, measure
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget, size
+from wingbeat.scheduling.claim import Claim
 from wingbeat.supervisor import cancel, supervise
 
 WATCH_SECONDS = 0.5
@@ -77,6 +78,7 @@ class LocalMachine:
         logger: Any = None,
         sandboxes: Sandboxes | None = None,
         preload_untested: bool = False,
+        awaits: Callable[[Claim, Claim], bool] | None = None,
     ) -> None:
         """`state_dir` holds a folder for each launch. `runtime_dir` holds the sockets, so its path must be short.
         `marker` is the id of the data folder: processes carry it, so that two folders never touch each other's.
@@ -85,7 +87,8 @@ class LocalMachine:
         runs a command of the SDK when it is the script itself). `interpreter_env` is added to the environment of the
         zygotes. With no server for `orphan_seconds`, a zygote without children ends; one without launches for
         `zygote_idle` seconds too, except that of `interpreter`. `pass_env` names more of the server's variables to
-        pass to launches. For `auto_preload`, see pool/preloading.py. With `sandboxes`, every launch runs in one."""
+        pass to launches. For `auto_preload`, see pool/preloading.py. With `sandboxes`, every launch runs in one.
+        `awaits` is for the `Budget`."""
         self.confinement: Confinement | None = None
         """Set before `start`."""
         self._state_dir = state_dir
@@ -101,7 +104,7 @@ class LocalMachine:
         self._scratch = Scratch(marker)
         self._memory = MemoryLimits(memory_limits, marker, self._log)
         self._admitter = Admitter(
-            Budget(budget or BudgetSettings.of_this_computer()),
+            Budget(budget or BudgetSettings.of_this_computer(), awaits),
             lambda: self._free(),
             lambda handle, event: self._executor.send(handle, event),
             self._changes.notify,

@@ -23,6 +23,7 @@ from wingbeat.scheduling.claim import Admission as Admission
 from wingbeat.scheduling.claim import Amount as Amount
 from wingbeat.scheduling.claim import Capacity as Capacity
 from wingbeat.scheduling.claim import Shortage as Shortage
+from wingbeat.scheduling.holders import HolderSource
 from wingbeat.scheduling.holdings import Holdings
 from wingbeat.scheduling.limits import Limits
 from wingbeat.scheduling.order import Lane, Order
@@ -59,13 +60,13 @@ class Budget:
     something, and when `on_change` reports a change by someone else.
     """
 
-    def __init__(self, settings: Capacity) -> None:
+    def __init__(self, settings: Capacity, awaits: Callable[[Claim, Claim], bool] | None = None) -> None:
+        """`awaits` says whether the run of a blocked claim is, or may be waiting for, that of a queued one. Without it,
+        a blocked claim may lend its GPUs to any run."""
         self.settings = settings
         self.startups = settings.startups or max(1, int(settings.cpus))
-        self.evictable: Callable[[Claim], Collection[str]] = lambda claim: ()
-        """The tokens that can be stopped, now or after a time slice, to give a claim their GPUs."""
-        self.awaits: Callable[[Claim, Claim], bool] = lambda blocked, queued: True
-        """Whether the run of a blocked claim is, or may be waiting for, that of a queued one."""
+        self.awaits = awaits or (lambda blocked, queued: True)
+        self.holder_sources: list[HolderSource] = []
         self._callbacks: list[Callable[[], None]] = []
         self._floor: int | None = None
         self._order = Order()
@@ -324,6 +325,11 @@ class Budget:
         return heapq.merge(others, sorted(awaited.values(), key=rank), key=rank)
 
     # -- GPUs --------------------------------------------------------------------------------------------------------
+
+    def evictable(self, claim: Claim) -> Collection[str]:
+        """The tokens that can be stopped, now or after a time slice, to give the claim their GPUs."""
+        holders = (holder for source in self.holder_sources for holder in source.holders())
+        return {token for holder in holders if holder.needed_by != claim.run for token in holder.tokens}
 
     def borrowers(self) -> set[str]:
         """The tokens of blocked claims that share a GPU with an active one."""

@@ -7,42 +7,16 @@ import contextlib
 import sys
 import time
 from collections.abc import Callable, Collection, Iterable
-from typing import Protocol
-
-import msgspec
 
 from wingbeat.scheduling.budget import Budget, Capacity, Shortage
-from wingbeat.scheduling.claim import Claim
+from wingbeat.scheduling.holders import Holder as Holder
+from wingbeat.scheduling.holders import HolderSource as HolderSource
 
 TIME_SLICE = 10.0
 """Seconds that a claim waits for a busy holder to become idle, and the least that a busy holder gets to serve."""
 IDLE_SHARE = 0.05
 """A holder is idle after this share of its start-up time, so that the gap between two requests costs no reload."""
 BUSY_POLL, SLOW_POLL = 0.05, 0.5
-
-
-class Holder(msgspec.Struct, frozen=True, kw_only=True):
-    """Launches that hold GPUs and may be stopped together. Times are monotonic."""
-
-    tokens: frozenset[str]
-    last_used: float
-    busy: bool = False
-    serving_since: float = 0.0
-    """It is not evicted before this time, which is infinite while it starts."""
-    start_seconds: float = 0.0
-    stopping: bool = False
-    needed_by: str = ""
-    """The `Claim.run` whose claims must not evict it."""
-
-
-class HolderSource(Protocol):
-    def holders(self) -> Iterable[Holder]: ...
-
-    async def refresh(self) -> None:
-        """Bring `busy` and `last_used` up to date."""
-
-    def evict(self, tokens: Collection[str]) -> None:
-        """Drain and stop these launches, and resume any other that is still draining. Unknown tokens are ignored."""
 
 
 def victims(
@@ -69,16 +43,16 @@ def victims(
 
 
 class Evictor:
-    """A component whose launches may be evicted adds itself to `sources`."""
+    """Evicts holders for the first queued claim that lacks GPUs. It is level-based: each reconcile tells every source
+    all launches that should be draining. A component whose launches may be evicted adds itself to `sources`."""
 
     def __init__(self, budget: Budget, admit: Callable[[], None]) -> None:
         self.budget = budget
-        self.sources: list[HolderSource] = []
+        self.sources = budget.holder_sources
         self._admit = admit
         self._changed = asyncio.Event()
         self._draining: set[str] = set()
         self._waiting_since: dict[str, float] = {}
-        budget.evictable = self._evictable
 
     def requeue(self) -> None:
         """Call when a claim for GPUs is queued."""
@@ -111,9 +85,6 @@ class Evictor:
 
     def _holders(self) -> list[Holder]:
         return [holder for source in self.sources for holder in source.holders()]
-
-    def _evictable(self, claim: Claim) -> set[str]:
-        return {token for holder in self._holders() if holder.needed_by != claim.run for token in holder.tokens}
 
 
 def evictor_of(machine: object) -> Evictor:

@@ -48,8 +48,7 @@ class ConcurrencySlots:
         `requeue` for its action."""
         self.budget = budget
         self.admit = admit
-        self.describe: Callable[[ActionId], SlotRequest | None] = lambda action: None
-        """The request that the engine would make for an action; None for anything else, such as an app."""
+        self._known: dict[ActionId, SlotRequest] = {}
         self._requeue = requeue
         self._actions: dict[str, ActionId] = {}
         self._claims: dict[str, Claim] = {}
@@ -71,6 +70,18 @@ class ConcurrencySlots:
 
         slots = cls(budget, admit, requeue)
         return slots
+
+    def set_description(self, action: ActionId, request: SlotRequest | None) -> None:
+        """The engine reports each change of an action here, and None once that is gone."""
+        if request is None:
+            self._known.pop(action, None)
+        else:
+            self._known[action] = request
+
+    def describe(self, action: ActionId) -> SlotRequest | None:
+        """The request that the engine would make for an action, without a token or capacities. None for what the engine
+        does not know, such as an app."""
+        return self._known.get(action)
 
     def is_limited(self, request: SlotRequest) -> bool:
         """Whether a limit applies to the request."""

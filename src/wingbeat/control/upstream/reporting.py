@@ -52,16 +52,24 @@ def wire_event(event: ActionEvent, *, cluster: str, reported_at: dt.datetime) ->
 class EventsReceiver:
     """Records are made by the control plane itself: only events go there."""
 
-    def __init__(self, address: str, *, cluster: str = "") -> None:
+    def __init__(
+        self,
+        address: str,
+        *,
+        cluster: str = "",
+        log_context: Callable[[ActionId, int], LogContext | None] = lambda id, attempt: None,
+        log_info: Callable[[ActionEvent], list[Any]] = lambda event: [],
+        delivered: Callable[[ActionEvent], None] = lambda event: None,
+    ) -> None:
         self._client = EventsProxyServiceClient(address)
         self._batcher = Batcher(self._record)
         self._address = address
         self._cluster = cluster
-        self.log_context: Callable[[ActionId, int], LogContext | None] = lambda id, attempt: None
+        self.log_context = log_context
         """The pods of an attempt, from which the control plane reads its log."""
-        self.log_info: Callable[[ActionEvent], list[Any]] = lambda event: []
+        self.log_info = log_info
         """The links beside its attempt."""
-        self.delivered: Callable[[ActionEvent], None] = lambda event: None
+        self.delivered = delivered
 
     async def close(self) -> None:
         await self._batcher.close()

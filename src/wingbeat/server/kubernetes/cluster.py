@@ -108,6 +108,9 @@ class ClusterEngine:
         projects: ProjectNamespaces | None = None,
         own_control_plane: bool = False,
         on_success: OnSuccess | None = None,
+        masks: SecretMasks | None = None,
+        on_namespace: Callable[[Cluster], None] = lambda cluster: None,
+        before_start: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0),
     ) -> None:
         """Without `secrets` a webhook puts them into pods. `review_fields` is for Flyte's control plane."""
         self._client = client
@@ -127,13 +130,13 @@ class ClusterEngine:
         )
         self._replicas = OwnReplicas(client, settings.namespace, BACK_END if own_control_plane else CONTROLLER)
         self._editor_key, self._builds, self._projects = editor_key, builds, projects
-        self.masks = SecretMasks(client)
+        self.masks = masks or SecretMasks(client)
         self._finalizers: PodFinalizers | None = None
         self._project_namespaces: set[str] = set()
         """Those in which this replica has led."""
-        self.on_namespace: Callable[[Cluster], None] = lambda cluster: None
+        self.on_namespace = on_namespace
         """Called for each project's namespace before its watches start. Loops that it starts end with them."""
-        self.before_start: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
+        self.before_start = before_start
         """Awaited in each term as leader, just before the controller starts."""
         self._build_engine = partial(
             build_engine,

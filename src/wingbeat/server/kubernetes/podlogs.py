@@ -38,15 +38,25 @@ class PodLogs(AttemptLogs):
     """Of the pods of one namespace. With `records`, a followed log goes on across relaunches, and a missing one is
     reported."""
 
-    def __init__(self, client: Client, namespace: str, jobs: JobLogs, records: Records | None = None) -> None:
+    def __init__(
+        self,
+        client: Client,
+        namespace: str,
+        jobs: JobLogs,
+        records: Records | None = None,
+        *,
+        masks: SecretMasks | None = None,
+        shared_place: Callable[[ActionId, int], str] = lambda id, attempt: "",
+        project_namespace: Callable[[str], str] | None = None,
+    ) -> None:
         self._client = client
         self._namespace = namespace
         self._jobs = jobs
         self._records = records
-        self.masks = SecretMasks(client)
-        self.shared_place: Callable[[ActionId, int], str] = lambda id, attempt: ""
+        self.masks = masks or SecretMasks(client)
+        self.shared_place = shared_place
         """The pod that an attempt shares with others, where that is known before its record says so."""
-        self.project_namespace: Callable[[str], str] = lambda project: namespace
+        self.project_namespace = project_namespace or (lambda project: namespace)
         """The same for its namespace."""
 
     async def available(self, id: ActionId, attempt: int) -> bool:
@@ -62,8 +72,9 @@ class PodLogs(AttemptLogs):
         record = next((each for each in attempts if each.attempt == attempt), None)
         last = record.pod if record else None
         if (namespace := (last and last.namespace) or self.project_namespace(id.project)) != self._namespace:
-            other = PodLogs(self._client, namespace, self._jobs, self._records)
-            other.shared_place, other.masks = self.shared_place, self.masks
+            other = PodLogs(
+                self._client, namespace, self._jobs, self._records, masks=self.masks, shared_place=self.shared_place
+            )
             return await other._launches(id, attempt, pending=pending)
         (pods, api_problem), (launches, storage_problem) = await asyncio.gather(
             self._pods(id, attempt, last.name if last else ""), self._archived(id, attempt)

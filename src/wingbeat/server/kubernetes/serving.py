@@ -21,7 +21,7 @@ from wingbeat.engine import utc_now
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Unreachable, load_credentials
 from wingbeat.logs.archive import JobLogs
 from wingbeat.plugins.pod import Cluster
-from wingbeat.resources import RunId
+from wingbeat.resources import ActionEvent, RunId
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.assembly import log as log
 from wingbeat.server.config.settings import Settings
@@ -81,10 +81,9 @@ class _OnKubernetes(Assembly):
     async def _build_engine(self, storage: Storage, **own: Any) -> None:
         settings = self.settings
         options = {**self.engine_options(), "job_logs": self.job_logs, "supervisor": self.supervisor, **own}
+        options |= {"on_namespace": self._archive_logs, "before_start": self.load_pauses}
         self.engine = ClusterEngine(self.client, self.store, storage, settings, **options)
         await self.engine.check_installed()
-        self.engine.on_namespace = self._archive_logs
-        self.engine.before_start = self.load_pauses
         self.engine.on_build(self._wire_engine)
         for name, probe in self.engine.checks().items():
             self.watch_dependency(name, probe)
@@ -147,7 +146,6 @@ class ClusterServer(_OnKubernetes):
         template = load_template(self.settings)
         await self._connect()
         namespace, projects = self.settings.namespace, None
-        self.logs = PodLogs(self.client, namespace, self.job_logs, Records(self.database))
         self.usage_probe = PodMetrics(self.client, self.database)
         if secret := self.settings.apps_tls_secret:
             self.certificates["Apps"] = partial(read_certificate, self.client, namespace, secret)
@@ -155,10 +153,17 @@ class ClusterServer(_OnKubernetes):
             self.projects = projects = ProjectNamespaces(
                 self.client, self.database, template, self.settings.pod_settings, lambda: self.supervisor.leading
             )
-            self.logs.project_namespace = projects.name
+        names = projects.name if projects else None
+        self.logs = PodLogs(
+            self.client,
+            namespace,
+            self.job_logs,
+            Records(self.database),
+            shared_place=lambda id, attempt: self.engine.shared_place(id, attempt),
+            project_namespace=names,
+        )
         if self.access:
             self.signing_key = self.access.workloads.key
-            names = projects.name if projects else None
             self.access.workloads.checks = workload_checks(self.database, self.client, namespace, names)
         if self.access and not projects:
             log.warning("runners of every project can use all Secrets and service accounts", namespace=namespace)
@@ -208,8 +213,8 @@ class ClusterServer(_OnKubernetes):
             builds=self._builds.plugin if self._builds else None,
             projects=self.projects,
             own_control_plane=True,
+            masks=self.logs.masks,
         )
-        self.logs.shared_place, self.logs.masks = self.engine.shared_place, self.engine.masks
 
     def run_waits(self) -> RunWaits:
         return RunWaits(record=partial(record_wait, self.store, self.settings.queue_settings))
@@ -233,7 +238,13 @@ class ControllerServer(_OnKubernetes):
 
     async def open_backend(self) -> None:
         await self._connect(agent="wingbeat-controller")
-        self._events = EventsReceiver(self.settings.events or self.endpoint, cluster=self.settings.cluster)
+        self._events = EventsReceiver(
+            self.settings.events or self.endpoint,
+            cluster=self.settings.cluster,
+            log_context=lambda id, attempt: self.engine.log_context(id, attempt),
+            log_info=lambda event: self.engine.log_info(event),
+            delivered=self._trace_event,
+        )
         self._stack.push_async_callback(self._events.close)
         self.store = store = KubernetesStore(self.client, self._events, namespace=self.settings.namespace)
         self._stack.push_async_callback(store.close)
@@ -244,6 +255,7 @@ class ControllerServer(_OnKubernetes):
         catalog = RemoteCatalog(self.settings.cache or self.endpoint, bucket, utc_now)
         self._stack.push_async_callback(catalog.close)
         await self._build_engine(bucket, root=bucket.base_uri, catalog=catalog, review_fields=True)
-        self._events.log_context, self._events.log_info = self.engine.log_context, self.engine.log_info
-        if tracing := self.tracing:
-            self._events.delivered = lambda event: tracing.event(event, self.controller.informer.get(event.id))
+
+    def _trace_event(self, event: ActionEvent) -> None:
+        if self.tracing:
+            self.tracing.event(event, self.controller.informer.get(event.id))

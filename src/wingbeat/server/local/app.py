@@ -140,6 +140,7 @@ class Server(Assembly):
             zygote_idle=settings.zygote_idle,
             interpreter=str(settings.python),
             sandboxes=sandboxes(settings, self.folder, self._host_ports) if settings.isolation == "sandbox" else None,
+            awaits=self._awaits,
         )
         if self.access:
             confine(self.machine, self.access.workloads, settings, self.folder)
@@ -226,7 +227,6 @@ class Server(Assembly):
             )
 
         self.reusable = ReusablePlugin(self.machine, storage, secrets, processes, self.folder.runtime_dir)
-        self.machine.budget.awaits = self._awaits
         attempts = Attempts(
             msgspec.structs.replace(self._contract, signing_key=self.access.workloads.key if self.access else b""),
             storage,
@@ -251,7 +251,8 @@ class Server(Assembly):
         if self.slurm:
             plugins += self.slurm.plugins(storage, secrets, processes, self.folder.runtime_dir, containers)
         plugins += jobs
-        options = {"storage": self.storage, "backend": Backend(slots=self.machine.turns), **self.engine_options()}
+        options: dict[str, Any] = {"storage": storage, "backend": Backend(slots=self.machine.turns)}
+        options |= self.engine_options()
         self.controller = build_engine(settings, self.store, plugins, mask=attempts.masking, **options)
         self.usage_probe = ProcessMetrics(self.machine, self._in_worker)
         self.machine.on_change(self._requeue)
