@@ -4,69 +4,46 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import socket
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, TypedDict
+from typing import TYPE_CHECKING, Any, ClassVar, Required, TypedDict
 
 import structlog
 from prometheus_client import REGISTRY
 
 from wingbeat.apps.editors import Editors
 from wingbeat.apps.service import AppServing
-from wingbeat.auth.locations import Locations
 from wingbeat.catalog import OutputCatalog
 from wingbeat.control import Builder, ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
 from wingbeat.control.data.images import Images
-from wingbeat.control.deployments.backfills import Backfills
 from wingbeat.control.pruning.neighbours import Tenure
 from wingbeat.control.pruning.retention import RunLogs
-from wingbeat.control.pruning.usage import UsageReport
 from wingbeat.control.rpc.errors import NotNow
 from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.control.tenancy.secrets import KeyUnusable, SecretKeeper
 from wingbeat.control.workflow.pause_feed import PauseFeed
 from wingbeat.control.workflow.pauses import PauseService
 from wingbeat.control.workflow.waiting import RunWaits
-from wingbeat.database import open_database
-from wingbeat.engine import Controller, utc_now
+from wingbeat.database import Database, open_database
+from wingbeat.engine import Catalog, Controller, utc_now
+from wingbeat.engine.conditions import Announce
+from wingbeat.engine.controller import OnSuccess, Trace
 from wingbeat.resources import ROOT_ACTION, RunId
 from wingbeat.scheduling.budget import Budget
-from wingbeat.sdk.commands import command_line
 from wingbeat.server.access.offboarding import offboard
 from wingbeat.server.access.remote_clients import with_remote_data
 from wingbeat.server.config.defaults import with_installation_defaults
 from wingbeat.server.config.quantities import parse_deliveries
 from wingbeat.server.config.reserve import Reserve
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.console.apps import AppMonitor
-from wingbeat.server.console.debugger import Debugger, Expose
-from wingbeat.server.console.files import Files
+from wingbeat.server.console.assembly import PageOptions as PageOptions
+from wingbeat.server.console.assembly import start_console
+from wingbeat.server.console.debugger import Expose
 from wingbeat.server.console.jobs import Job
-from wingbeat.server.console.recovery_plans import RecoveryPlans
-from wingbeat.server.console.requirements import RequirementCheck
-from wingbeat.server.console.routes import (
-    APPS,
-    BACKFILLS,
-    DEBUGGER,
-    PAGES,
-    PAUSES,
-    PRUNE,
-    RECOVERY,
-    REQUIREMENTS,
-    SIGNALS,
-    TRIGGERS,
-    UPLOADS,
-    USAGE,
-    V1,
-    Console,
-)
-from wingbeat.server.console.samples import UsageProbe, record_usage
+from wingbeat.server.console.samples import UsageProbe
 from wingbeat.server.console.server_status import ReadCertificate, ServerMonitor, certificate_files
-from wingbeat.server.console.site import Pages
-from wingbeat.server.console.uploads import Uploads
 from wingbeat.server.ownership.claims import Home, Ownership
 from wingbeat.server.ownership.places import Place, storage_place
 from wingbeat.server.ownership.record import NotOwner
@@ -79,7 +56,7 @@ from wingbeat.server.web.health import Check, health_pages
 from wingbeat.server.web.http import HttpServer
 from wingbeat.server.web.metrics import DISK_FREE, publish
 from wingbeat.server.wiring import TaskSecrets
-from wingbeat.storage import DataServer, FolderStorage, open_storage
+from wingbeat.storage import DataServer, FolderStorage, Storage, open_storage
 from wingbeat.storage.leftovers import ObserveLaunches, keep_sweeping
 from wingbeat.stores import Store
 from wingbeat.supervisor import Loop, Supervisor, cancel
@@ -103,19 +80,32 @@ class ControlOptions(TypedDict, total=False):
     builder: Builder
 
 
-class PageOptions(TypedDict, total=False):
-    data_folder: str
-    first_command: str
-    flyte_program: str
-    restart_command: str
+class EngineOptions(TypedDict, total=False):
+    root: Required[str]
+    raw_data_prefix: Required[str]
+    trace: Trace
+    catalog: Catalog
+    on_success: OnSuccess
+    announce: Announce
 
 
 class Assembly(ABC):
-    """Each command is a subclass that chooses the store, the compute back end and whether the control plane runs."""
+    """Builds, starts and stops the parts of a server. Each command is a subclass that chooses the store, the compute
+    back end and whether the control plane runs.
+
+    The order is `open_backend`, the control plane, `start_engine`, `build_apps`, the console, and last the listener. A
+    part gets its collaborators as arguments. Where two need each other, the first gets a method of the assembly, which
+    looks the second up when it is called. Whatever has started is on one exit stack, so a failed start undoes itself.
+    """
 
     command: ClassVar[str]
     has_control_plane: ClassVar[bool] = True
+    database: Database
+    storage: Storage
     store: Store
+    control: ControlPlane
+    editors: Editors
+    apps: AppServing
     controller: Controller
     logs: LogSource
     run_logs: RunLogs
@@ -270,10 +260,13 @@ class Assembly(ABC):
         await self.start_engine()
         self._stack.push_async_callback(self.supervisor.resign)
         services, pages = await self._start_control_plane() if self.has_control_plane else ([], [])
-        build = self.access.application if self.access else Application
         apps = self.apps.recorder if self.has_control_plane else None
         health = health_pages(self.checks, degraded=self._dependencies.problems, apps=apps)
-        application = build(services, [*health, *pages])
+        if self.access:
+            remove_user = partial(offboard, self.database, self.apps)
+            application = self.access.application(services, [*health, *pages], remove_user, self._reserve.make_room)
+        else:
+            application = Application(services, [*health, *pages])
         publish(lambda: self.controller, application, REGISTRY)
         http = HttpServer(
             application,
@@ -339,9 +332,9 @@ class Assembly(ABC):
             self.checks["storage"] = bucket.verify
         self.watch_dependency("storage", bucket.probe, interval=INTERVAL)
 
-    def engine_options(self) -> dict[str, Any]:
+    def engine_options(self) -> EngineOptions:
         """The keyword arguments of `build_engine` that the shared parts provide."""
-        options: dict[str, Any] = {"root": self.storage.base_uri, "raw_data_prefix": self.storage.raw_data_prefix}
+        options: EngineOptions = {"root": self.storage.base_uri, "raw_data_prefix": self.storage.raw_data_prefix}
         if self.tracing:
             options["trace"] = self.tracing.reconcile
         if self.has_control_plane:
@@ -417,49 +410,11 @@ class Assembly(ABC):
         self.editors = Editors(self.database, control.vault, logins=self.access is not None)
         self.apps = await self.build_apps()
         await self.apps.start()
-        if self.access:
-            self.access.make_room = self._reserve.make_room
-            self.access.offboard = functools.partial(offboard, self.database, self.apps)
         self._stack.push_async_callback(lambda: self.apps.close(keep=self.keep_running()))
-        first_command = command_line("wingbeat", "run", "--endpoint", self.endpoint, "hello.py", "main")
-        facts: PageOptions = {"data_folder": self.storage.base_uri, "first_command": first_command}
-        facts |= self.page_options
-        pages = Pages(control.records, self.storage, self.logs, control.artifacts, self.apps, **facts)
-        pages.report_hosts = settings.report_hosts
-        monitor = AppMonitor(self.apps, counts_requests=self.apps.settings.cluster is None)
-        self.background("app history", monitor.run)
-        locations = Locations(self.storage.base_uri, settings.domains)
-        files = Files(self.storage, locations, self._links)
-        if self.usage_probe:
-            record = partial(record_usage, self.database, self.usage_probe)
-            self.supervisor.start("usage history", record, leader_only=True)
         certificates = certificate_files(settings, self.access.certificate_file if self.access else None)
-        server = ServerMonitor(settings.data_dir, certificates | self.certificates, self._dependencies.problems)
-        console = Console(
-            settings,
-            self.database,
-            control.records,
-            self.store,
-            self.storage,
-            self.logs,
-            files,
-            monitor,
-            self.budget,
-            server,
-            self.slurm_jobs,
-            control.feed,
-            self.secret_values,
-        )
-        routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
-        routes += DEBUGGER.bind(Debugger(self.editors, self.apps, self.expose_editor))
-        routes += BACKFILLS.bind(Backfills(self.database))
+        status = ServerMonitor(settings.data_dir, certificates | self.certificates, self._dependencies.problems)
         pauses = PauseService(self.database, self.store, settings.limits_by_queue, self._pause_feed.refresh)
-        routes += PAUSES.bind(pauses)
-        routes += RECOVERY.bind(RecoveryPlans(self.database, control.submission, locations, console.masks))
-        routes += REQUIREMENTS.bind(RequirementCheck(self.database, control))
-        routes += [*TRIGGERS.bind(self.database), *UPLOADS.bind(Uploads(self.storage, control.projects))]
-        routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs, self.cache_size))
-        routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]
+        routes = [*start_console(self, self._links, retention, pauses, status), *self.backend_routes()]
         services = [*control.apps, *self.apps.apps]
         accept_any_organization(services, self.database)
         if self.command == "up":

@@ -59,9 +59,6 @@ class Access:
         self.users = Users(database)
         self.image_builder = "remote"
         """For the client configurations that are handed out."""
-        self.offboard: Callable[[str], Awaitable[Offboarded]] | None = None
-        """Set once apps are served."""
-        self.make_room: Callable[[], None] = lambda: None
         self.audit = AuditLog(database)
         self.throttle = Throttle()
         self.keys = KeyLogin(self.users, self.vault.derive("access tokens"), self.throttle, self.audit)
@@ -111,8 +108,15 @@ class Access:
     def links(self, data_server: DataServer) -> ClientLinks:
         return ClientLinks(self.settings, data_server)
 
-    def application(self, services: list[Any], routes: Mounts) -> Application:
-        """Add the login and user routes, put everything behind the guard, and start the background loops."""
+    def application(
+        self,
+        services: list[Any],
+        routes: Mounts,
+        offboard: Callable[[str], Awaitable[Offboarded]] | None = None,
+        make_room: Callable[[], None] = lambda: None,
+    ) -> Application:
+        """Add the login and user routes, put everything behind the guard, and start the background loops. `offboard`
+        and `make_room` are for `UserAdmin`."""
         settings = self.settings
         metadata = AuthMetadataApi(settings.public_url if settings.tls == "proxy" else "", sso=self.sso is not None)
         services = [*services, mount(AuthMetadataServiceASGIApplication, metadata, (ErrorInterceptor(),))]
@@ -130,9 +134,7 @@ class Access:
         key = self.vault.derive("pending logins")
         login = Login(settings.client_url, self.keys, self.sessions, self.sso, key, self.guard.recheck)
         self.guard.login_url = login.url_for
-        users = UserAdmin(
-            self.users, self.sessions, self.audit, defaults, self.guard.recheck, self.offboard, self.make_room
-        )
+        users = UserAdmin(self.users, self.sessions, self.audit, defaults, self.guard.recheck, offboard, make_room)
         tokens = Tokens(self.keys, self.sso)
         routes = [*routes, *LOGIN.bind(login), *APP_LOGIN.bind(self.apps), *OAUTH.bind(tokens), *USERS.bind(users)]
         if missing := [path for service in services for path in paths_of(service) if path not in RPC_RULES]:
