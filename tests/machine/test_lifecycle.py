@@ -108,6 +108,10 @@ TRANSITIONS = {
         running, On.OUT_OF_MEMORY, {"terminating": True, "out_of_memory": True},
         [RecordKill("out of memory", out_of_memory=True), Log("killed: out of memory (limit 1 KiB)"), KillTree(),
          Do.AWAIT_EXIT]),
+    "a host that kills one of its processes ends a launch, and is named": (
+        running, On.HOST_OUT_OF_MEMORY, {"terminating": True, "out_of_memory": True, "host_ran_out": True},
+        [RecordKill("host out of memory", out_of_memory=True), Log("killed: this machine ran out of memory"),
+         KillTree(), Do.AWAIT_EXIT]),
     "the watchdog leaves a terminating launch alone": (replace(running, **ABORTED), On.OUT_OF_MEMORY, {}, []),
     "a lost launch loses its claim and its processes": (
         running, Lost("why"), {"outcome": LOST, "reason": "why"}, GIVE_UP),
@@ -133,6 +137,9 @@ RECOVERIES = {
     "an exit after an OOM kill: out of memory, not killed": (
         Evidence(claim=CLAIM, exit=STRAYS, kill=Kill(why="out of memory", out_of_memory=True, at=1.0), rebooted=True),
         {"outcome": EXITED, "exit": STRAYS, "out_of_memory": True, **PROCESS}, KILL_AND_CLEAN_UP),
+    "an exit after the host ran out: still not its limit": (
+        Evidence(claim=CLAIM, exit=STRAYS, kill=Kill(why="host out of memory", out_of_memory=True, at=1.0)),
+        {"outcome": EXITED, "exit": STRAYS, "out_of_memory": True, "host_ran_out": True, **PROCESS}, KILL_AND_CLEAN_UP),
     "a revoked claim: cancelled": (
         Evidence(claim=REVOKED, rebooted=True), {"outcome": EXITED, "reason": CANCELLED}, [Do.RELEASE]),
     "an orphan: killed, then lost": (

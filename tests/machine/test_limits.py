@@ -103,6 +103,58 @@ asyncio.run(main())
 
 
 @pytest.mark.skipif(os.geteuid() != 0 or "cgroup" not in modes(), reason="NOT RUN: no writable memory control group")
+@pytest.mark.parametrize(
+    ("mode", "code"),
+    [("cgroup", HUNGRY), ("cgroup", HUNGRY_GRANDCHILD), ("watchdog", HUNGRY)],
+    ids=["cgroup", "grandchild", "watchdog"],
+)
+def test_a_kill_below_the_limit_is_reported_as_the_hosts(folders: Folders, mode: str, code: str) -> None:
+    """A control group around the server stands for the host."""
+    groups = ControlGroups.find(f"around-{folders.marker}")
+    assert groups is not None
+    around = groups.make("all", 300 * MIB)
+    if groups.version == 2:
+        (around / "memory.oom.group").write_text("0")
+    program = f"""
+import asyncio, os, pathlib, sys
+pathlib.Path({str(around / "cgroup.procs")!r}).write_text(str(os.getpid()))
+sys.path.insert(0, {str(Path(__file__).parent)!r})
+from machine_support import Folders, ended
+from wingbeat.machine.system import delegation
+
+async def main():
+    delegation.prepare()
+    folders = Folders(pathlib.Path({str(folders.state.parent)!r}), pathlib.Path({str(folders.runtime)!r}), "around")
+    async with folders.running(memory_limits={mode!r}) as machine:
+        await machine.launch(folders.python("t1", {code!r}, memory_limit=1 << 30))
+        status = await ended(machine, "t1", 60)
+        print(status.out_of_memory, status.error and status.error.code, flush=True)
+
+asyncio.run(main())
+"""
+    try:
+        done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=100)
+        assert done.stdout.endswith("False HostOOMKilled\n"), done.stdout + done.stderr
+        assert [text for kind, text in folders.log("t1") if "out of memory" in text] == [
+            "killed: this machine ran out of memory"
+        ]
+    finally:
+        for folder, _, _ in os.walk(around, topdown=False):
+            Path(folder).rmdir()
+        groups.close()
+
+
+@pytest.mark.parametrize(
+    ("events", "reached"), [("max 9\noom 0\noom_kill 1", False), ("max 9\noom 1\noom_kill 1", True)]
+)
+def test_version_2_counts_the_limit_apart_from_the_kills(tmp_path: Path, events: str, reached: bool) -> None:
+    (tmp_path / "t1").mkdir()
+    (tmp_path / "t1/memory.events").write_text(events)
+    groups = ControlGroups(tmp_path, 2)
+    assert (groups.kills("t1"), groups.reached_limit("t1")) == (1, reached)
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or "cgroup" not in modes(), reason="NOT RUN: no writable memory control group")
 async def test_control_groups_are_removed_with_the_launch_and_the_last_server(folders: Folders) -> None:
     groups = ControlGroups.find(folders.marker)
     assert groups is not None

@@ -413,7 +413,8 @@ class LocalMachine:
             running = {x.spec.token: x for x in live if x.launch.state is ProcessState.RUNNING}
             try:
                 for token in await self._memory.over_limit([x.launch for x in running.values()]):
-                    self._executor.send(running[token], On.OUT_OF_MEMORY)
+                    by_host = self._memory.is_host_kill(running[token].spec)
+                    self._executor.send(running[token], On.HOST_OUT_OF_MEMORY if by_host else On.OUT_OF_MEMORY)
             except OSError as error:
                 self._log.warning("memory_watch_failed", error=str(error))
 

@@ -9,6 +9,7 @@ import msgspec
 
 from wingbeat.apps.backend import Revision
 from wingbeat.machine import ProcessState, ProcessStatus
+from wingbeat.machine.launch.handle import HOST_OOM_KILLED
 from wingbeat.plugins.process.results import scheduler_error
 from wingbeat.plugins.protocol import NODE_FAILURE, PREEMPTED
 from wingbeat.scheduling.budget import size
@@ -32,6 +33,11 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
 def explain(status: ProcessStatus, revision: Revision, *, was_ready: bool) -> Ending:
     """What happened to a process that ended by itself."""
     when = "" if was_ready else f" before it responded on port {revision.port}"
+    if status.error and status.error.code == HOST_OOM_KILLED:
+        return Ending(reason="OutOfMemory", message=status.error.message)
+    if status.out_of_memory and not revision.memory and not status.host:
+        message = f"this machine ran out of memory, and the kernel's OOM killer terminated it{when}"
+        return Ending(reason="OutOfMemory", message=message)
     if status.out_of_memory:
         return Ending(
             reason="OutOfMemory",

@@ -114,7 +114,8 @@ class Executor:
                 return On.DISK_FULL if self.admitter.free_bytes() < lifecycle.ROOM_BYTES else None
             case Do.CLEAN_UP:
                 late = facts.exit() if launch.outcome is ProcessState.LOST else None
-                return lifecycle.CleanedUp(late, self.spawner.memory.release(launch, late or launch.exit, facts))
+                kill = self.spawner.memory.clean_up(launch, late or launch.exit, facts)
+                return lifecycle.CleanedUp(late, bool(kill), kill == lifecycle.HOST_KILL)
             case Do.RELEASE:
                 self.spawner.preloading.ended(spec.token)
                 if launch.outcome is ProcessState.EXITED:

@@ -12,6 +12,12 @@ from wingbeat.machine.launch.facts import Facts
 from wingbeat.machine.launch.lifecycle import Launch, Started
 from wingbeat.machine.pool.zygotes import Zygote
 from wingbeat.machine.protocol import Cause, LaunchSpec, ProcessState, ProcessStatus
+from wingbeat.resources import ErrorInfo, ErrorKind
+from wingbeat.scheduling.budget import size
+
+HOST_OOM_KILLED = "HostOOMKilled"
+"""The error code of a launch that was killed below its memory limit. The SDK raises `OOMError` for any code with `OOM`
+in it, while only `OOMKilled` raises the limit of a retry."""
 
 
 class Handle(msgspec.Struct):
@@ -48,6 +54,7 @@ class Handle(msgspec.Struct):
             detail = "the task's process was terminated with its zygote, which got SIGTERM or had no server"
         elif self.rebooted and launch.state is ProcessState.LOST:
             cause, detail, code = Cause.NODE_LOST, "the task's process was lost: the machine restarted", "ProcessLost"
+        below_limit = launch.host_ran_out and bool(self.spec.memory_limit)
         return ProcessStatus(
             state=launch.state,
             reason="; ".join(filter(None, (launch.reason if launch.terminal else admission, launch.note))),
@@ -57,7 +64,8 @@ class Handle(msgspec.Struct):
             ended_at=dt.datetime.fromtimestamp(ended.ended_at, dt.UTC) if ended else None,
             exit_code=ended.code if ended else None,
             signal=ended.signal if ended else None,
-            out_of_memory=launch.out_of_memory,
+            out_of_memory=launch.out_of_memory and not below_limit,
+            error=_killed_below(self.spec.memory_limit) if below_limit else None,
             killed=launch.killed,
             disk_full=launch.disk_full,
             max_rss=ended.max_rss if ended else 0,
@@ -68,3 +76,11 @@ class Handle(msgspec.Struct):
             detail=detail,
             error_code=code,
         )
+
+
+def _killed_below(limit: int) -> ErrorInfo:
+    message = (
+        "this machine ran out of memory, and the kernel's OOM killer terminated the process below its own limit of "
+        f"{size(limit)}; free some memory, or leave more to other programs with the server option --memory"
+    )
+    return ErrorInfo(message, HOST_OOM_KILLED, ErrorKind.USER)

@@ -25,6 +25,9 @@ from wingbeat.scheduling.budget import OVER_BUDGET, size
 ROOM_BYTES = 8 << 20
 """With less free space the disk counts as full, and nothing is admitted: a task could not write its outputs."""
 CANCELLED = "it was cancelled before it started"
+LIMIT_KILL, HOST_KILL = "out of memory", "host out of memory"
+"""The values of `Kill.why` for a memory kill. The next server reads them."""
+HOST_RAN_OUT = "killed: this machine ran out of memory"
 
 
 class Launch(Struct, frozen=True, kw_only=True):
@@ -48,6 +51,8 @@ class Launch(Struct, frozen=True, kw_only=True):
     exit: Exit | None = None
     killed: str = ""
     out_of_memory: bool = False
+    host_ran_out: bool = False
+    """With `out_of_memory`: the cause was the host, or a limit on the whole server, and not the launch's own limit."""
     disk_full: bool = False
 
     @property
@@ -65,6 +70,7 @@ class On(enum.Enum):
     REQUEST_WRITTEN = enum.auto()
     REFUSED = enum.auto()  # the child found the claim taken
     OUT_OF_MEMORY = enum.auto()
+    HOST_OUT_OF_MEMORY = enum.auto()  # the kernel killed one of its processes, below its limit
     DISK_FULL = enum.auto()
     RELEASED = enum.auto()
 
@@ -103,6 +109,7 @@ class CleanedUp(Struct, frozen=True):
     exit: Exit | None = None
     """An exit status that reached the disk after the launch was considered lost."""
     out_of_memory: bool = False
+    host_ran_out: bool = False
 
 
 class Do(enum.Enum):
@@ -170,13 +177,18 @@ def step(launch: Launch, event: Event) -> Step:
         case Terminate(why, grace):
             return _terminate(launch, why, grace)
         case On.OUT_OF_MEMORY if state is ProcessState.RUNNING and not launch.terminating:
-            record, log = RecordKill("out of memory", out_of_memory=True), Log(out_of_memory(launch.spec))
+            record, log = RecordKill(LIMIT_KILL, out_of_memory=True), Log(out_of_memory(launch.spec))
             return replace(launch, terminating=True, out_of_memory=True), [record, log, KillTree(), Do.AWAIT_EXIT]
+        case On.HOST_OUT_OF_MEMORY if state is ProcessState.RUNNING and not launch.terminating:
+            launch = replace(launch, terminating=True, out_of_memory=True, host_ran_out=True)
+            return launch, [RecordKill(HOST_KILL, out_of_memory=True), Log(HOST_RAN_OUT), KillTree(), Do.AWAIT_EXIT]
         case Lost(reason):
             return _finish(launch, ProcessState.LOST, reason)
         case On.DISK_FULL:
             return replace(launch, disk_full=True), []
-        case CleanedUp(late, killed_by_kernel):
+        case CleanedUp(late, killed_by_kernel, host_ran_out):
+            if host_ran_out:
+                launch = replace(launch, host_ran_out=True)
             if late is not None:
                 launch = replace(launch, outcome=ProcessState.EXITED, reason="", exit=late)
             started_at = launch.exit.started_at if launch.exit else launch.started_at
@@ -206,6 +218,7 @@ def recover(spec: LaunchSpec, evidence: Evidence) -> Step | None:
     launch = Launch(spec=spec)
     if kill := evidence.kill:
         launch = replace(launch, killed="" if kill.out_of_memory else kill.why, out_of_memory=kill.out_of_memory)
+        launch = replace(launch, host_ran_out=kill.out_of_memory and kill.why == HOST_KILL)
     vanished = "it disappeared, and its exit status is unknown"
     match evidence:
         case Evidence(exit=Exit() as exit):

@@ -10,7 +10,7 @@ from typing import Any
 
 from wingbeat.logs.files import append_note
 from wingbeat.machine.launch.facts import Exit, Facts
-from wingbeat.machine.launch.lifecycle import Launch, out_of_memory
+from wingbeat.machine.launch.lifecycle import HOST_KILL, HOST_RAN_OUT, LIMIT_KILL, Launch, out_of_memory
 from wingbeat.machine.protocol import LaunchSpec
 from wingbeat.machine.sandbox import layout
 from wingbeat.machine.system import limits
@@ -53,7 +53,7 @@ class MemoryLimits:
         return Root(token=launch.spec.token, pid=launch.pid, start=launch.start, cgroup=cgroup)
 
     async def over_limit(self, running: list[Launch]) -> list[str]:
-        """The tokens of the launches that have exceeded their limits. Raises OSError."""
+        """The tokens of the launches that have exceeded their limits or had a memory kill. Raises OSError."""
         self._kernel_kills.append(limits.oom_kills(self._events))
         limited = [(self.root(x), x.spec.memory_limit) for x in running if self.enforced(x.spec)]
         over = []
@@ -72,25 +72,42 @@ class MemoryLimits:
         table = ProcessTable.read_launches(self._marker, [root for root, _ in watched])
         return [root.token for root, limit in watched if memory(table.tree(root), limit) > limit]
 
+    def is_host_kill(self, spec: LaunchSpec) -> bool:
+        """Whether the kernel has killed a process in its cgroup, although that had not reached its limit."""
+        return self._groups is not None and self.had_kill(spec) and not self._groups.reached_limit(spec.token)
+
     def release(self, launch: Launch, exit: Exit | None, facts: Facts) -> bool:
-        """Remove the cgroup of a launch whose processes are gone. Returns and records whether it ran out of memory."""
-        spec, note = launch.spec, ""
-        if self._groups is not None and spec.memory_limit:
-            note = out_of_memory(spec) if self._groups.kills(spec.token) else ""
-            if not self._groups.release(spec.token):
-                self._busy.add(spec.token)
-        elif not (spec.memory_limit or launch.killed) and exit is not None and exit.signal == signal.SIGKILL:
-            # The kernel does not name its victim. An unexplained SIGKILL right after an OOM kill is taken to be it.
-            recent = limits.oom_kills(self._events) > self._kernel_kills[0]
-            note = "killed: this machine ran out of memory" if recent else ""
-        if spec.memory_limit and (facts.folder / layout.MEMORY_FULL).exists():
-            note = out_of_memory(spec)  # It reached the limit and ended between two polls.
-        if not note or launch.out_of_memory:
-            return False
-        facts.write_kill("out of memory", out_of_memory=True)
+        """As `clean_up`; returns whether it ran out of memory."""
+        return bool(self.clean_up(launch, exit, facts))
+
+    def clean_up(self, launch: Launch, exit: Exit | None, facts: Facts) -> str:
+        """Remove the cgroup of a launch whose processes are gone. Returns and records a memory kill that was not known
+        yet: `LIMIT_KILL`, `HOST_KILL` or an empty string."""
+        spec, kill = launch.spec, self._find_kill(launch, exit, facts)
+        if self._groups is not None and spec.memory_limit and not self._groups.release(spec.token):
+            self._busy.add(spec.token)
+        if not kill or launch.out_of_memory:
+            return ""
+        facts.write_kill(kill, out_of_memory=True)
         with contextlib.suppress(OSError):
-            append_note(spec.log_path, note)
-        return True
+            append_note(spec.log_path, HOST_RAN_OUT if kill == HOST_KILL else out_of_memory(spec))
+        return kill
+
+    def _find_kill(self, launch: Launch, exit: Exit | None, facts: Facts) -> str:
+        spec = launch.spec
+        if spec.memory_limit and (facts.folder / layout.MEMORY_FULL).exists():
+            return LIMIT_KILL  # It reached the limit and ended between two polls.
+        if self._groups is not None and spec.memory_limit:
+            if not self.had_kill(spec):
+                return ""
+            return HOST_KILL if self.is_host_kill(spec) else LIMIT_KILL
+        if launch.killed or exit is None or exit.signal != signal.SIGKILL:
+            return ""
+        # The kernel does not name its victim. An unexplained SIGKILL right after an OOM kill is taken to be it.
+        if limits.oom_kills(self._events) <= self._kernel_kills[0]:
+            return ""
+        passed_limit_between_polls = 0 < self.enforced(spec) < exit.max_rss
+        return LIMIT_KILL if passed_limit_between_polls else HOST_KILL
 
     def sweep(self, keep: set[str]) -> None:
         """Remove the cgroups that an earlier server left."""

@@ -14,6 +14,8 @@ from wingbeat.machine.system import cgroups, delegation
 from wingbeat.machine.system.processes import cgroup_members
 
 LimitsMode = Literal["auto", "cgroup", "watchdog", "off"]
+_LAST_CHARGE = 1 << 20
+"""Bytes. The allocation that a limit refuses is smaller, so a group that it has stopped came at least this close."""
 
 
 class LimitsError(Exception):
@@ -74,6 +76,19 @@ class ControlGroups:
         """How many processes the kernel ended in this group for want of memory."""
         return oom_kills(self.folder(token) / ("memory.oom_control" if self.version == 1 else "memory.events"))
 
+    def reached_limit(self, token: str) -> bool:
+        """Whether the group's own limit can explain its `kills`, which also counts those of a host that ran out.
+
+        Version 1 has no counter for this. It has the peak, which cached files can also take to the limit."""
+        folder = self.folder(token)
+        if self.version == 2:
+            return _counter(folder / "memory.events", "oom") > 0
+        for prefix in ("memory", "memory.memsw"):
+            peak, limit = (cgroups.read(folder / f"{prefix}.{name}_in_bytes") for name in ("max_usage", "limit"))
+            if peak and limit and int(peak) > int(limit) - _LAST_CHARGE:
+                return True
+        return False
+
     def peak(self, token: str) -> int:
         """The most bytes that the group used; 0 where the kernel does not say."""
         name = "memory.max_usage_in_bytes" if self.version == 1 else "memory.peak"
@@ -114,12 +129,14 @@ def own_events() -> Path | None:
 
 def oom_kills(path: Path | None) -> int:
     """How many processes the kernel has ended for want of memory, as counted at `path`; 0 where it does not say."""
-    if path is None:
-        return 0
+    return 0 if path is None else _counter(path, "oom_kill")
+
+
+def _counter(path: Path, name: str) -> int:
     with contextlib.suppress(OSError, ValueError):
         for line in path.read_text().splitlines():
             key, _, value = line.partition(" ")
-            if key == "oom_kill":
+            if key == name:
                 return int(value)
     return 0
 
