@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import textwrap
 import time
@@ -16,6 +17,7 @@ from wingbeat.sdk.commands import Selection
 from wingbeat.server.config.reserve import disk_problem
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder, ServerInfo
+from wingbeat.server.web import wsl
 
 PAUSE = 0.05
 """Seconds between two polls."""
@@ -80,12 +82,20 @@ def data_dir_option(folder: DataFolder) -> tuple[str, ...]:
     return () if folder.path == default_data_dir().resolve() else ("--data-dir", str(folder.path))
 
 
+def console_link(folder: DataFolder, url: str) -> str:
+    """`url`, for a browser. On WSL it gets this user's token, if it leads to that user's server of `folder`."""
+    info = folder.server() if wsl.is_wsl() else None
+    if info is None or info.client_url or folder.path.stat().st_uid != os.geteuid():
+        return url
+    return wsl.browser_link(url) if url.startswith(f"{info.endpoint}/") else url
+
+
 def describe(folder: DataFolder, info: ServerInfo, more: dict[str, str] | None = None) -> str:
     """The lines that one needs to begin."""
     versions = f" (Python {info.python_version}, flyte {info.sdk_version})" if info.sdk_version else ""
     lines = {
         "Endpoint": info.endpoint,
-        "Web UI": f"{info.endpoint}/",
+        "Web UI": console_link(folder, f"{info.endpoint}/"),
         "Data folder": str(folder.path),
         "Task Python": f"{info.python}{versions}",
         "Client config": str(folder.client_config),

@@ -21,7 +21,7 @@ from wingbeat.cli.elsewhere import refuse_if_elsewhere
 from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
 from wingbeat.cli.flyte_config import read_key
 from wingbeat.cli.options import setting_options
-from wingbeat.cli.running import data_dir_option
+from wingbeat.cli.running import console_link, data_dir_option
 from wingbeat.cli.selecting import select
 from wingbeat.cli.target import find_target, is_local, serves
 from wingbeat.cli.terminal import echo
@@ -84,6 +84,10 @@ class Server:
                 self.headers = {}
                 self._send("/readyz", None, TIMEOUT_SECONDS)
             raise
+
+    def console_link(self, url: str) -> str:
+        """The URL of one of its pages, for a browser."""
+        return console_link(self._target.folder, url)
 
     def _credentials(self) -> dict[str, str]:
         folder, local = self._target.folder, is_local(self.endpoint)

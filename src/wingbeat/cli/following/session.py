@@ -96,7 +96,7 @@ class Session:
             follower.known_warnings = plan["warnings"] if plan else ()
             try:
                 self._on_follow(run, follower)
-                view.say(safe(f"{self._title} {run.name}: {run.url}"))
+                view.say(safe(f"{self._title} {run.name}: {run.connection.server.console_link(run.url)}"))
                 follower.step()
                 if own:
                     remember(run, follower.tree.root.action["created"], own)

@@ -88,6 +88,8 @@ class Application:
             return None
         if refused := self.gate.refuse_request(scope) if self.gate else "":
             return await refuse(scope, receive, send, 403, Code.PERMISSION_DENIED, refused)
+        if self.gate and (redirect := self.gate.redirect(scope)):
+            return await respond(send, 303, b"", TEXT, *redirect)
         if not all(value.isascii() for _, value in scope["headers"]):
             scope["headers"] = [(n, _ascii_cookies(v) if n == b"cookie" else v) for n, v in scope["headers"]]
         if not all(value.isascii() for _, value in scope["headers"]):

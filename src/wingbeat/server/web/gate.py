@@ -4,6 +4,8 @@ This server runs code for whoever reaches it, so on a laptop four doors are shut
 a rebound name (the Host header must be a name of ours) nor from its own origin (a foreign Origin is refused). Another
 user of the same machine cannot (on Linux the kernel says whose the other end of a loopback connection is). And it
 does not listen elsewhere than on loopback unless that was asked for in so many words.
+
+On WSL the kernel cannot say who is behind a connection from Windows. Each of its requests needs the token of `wsl.py`.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from typing import Any
 
 from wingbeat.host_names import HostNames
 from wingbeat.host_names import is_loopback as is_loopback
+from wingbeat.server.web import wsl
 
 Scope = MutableMapping[str, Any]
 
@@ -29,6 +32,11 @@ LOOPBACK_NAMES = ("127.0.0.1", "localhost", "[::1]")
 HEALTH_PATHS = ("/healthz", "/readyz")
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1
 TCP_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
+NEEDS_TOKEN = (
+    "this server runs in WSL, and cannot tell whose connection from Windows this is. Open the Web UI link that "
+    "`wingbeat status` prints there, which admits this browser"
+)
+"""The one refusal of a connection that a request can overcome."""
 
 
 class ListenRefused(Exception):
@@ -142,6 +150,7 @@ class Gate:
         self._port = 0
         self._local_only = True
         self._knows_owners = False
+        self._token: wsl.BrowserToken | None = None
 
     def open(self, host: str, port: int) -> None:
         """Learn where the server listens (after binding, when the port is known)."""
@@ -156,6 +165,8 @@ class Gate:
             ]
         )
         self._knows_owners = hasattr(socket, "AF_NETLINK") and any(path.exists() for path in TCP_TABLES)
+        if self._local_only and (token := wsl.browser_token()):
+            self._token = wsl.BrowserToken(token)
 
     def _with_port(self, name: str) -> tuple[str, ...]:
         name = f"[{name}]" if ":" in name else name
@@ -182,6 +193,8 @@ class Gate:
         owner = peer_uid((peer[0], peer[1]), (local[0], local[1]))
         if owner == self._uid:
             return ""
+        if self._token and owner in (0, None):
+            return NEEDS_TOKEN
         who = "of an unknown user" if owner is None else f"of uid {owner}"
         return (
             f"this server belongs to uid {self._uid} and runs code as that user; a process {who} may not use it. Start "
@@ -191,7 +204,7 @@ class Gate:
     def refuse_request(self, scope: Scope) -> str:
         """Why this request may not be served, or ""."""
         refused = scope.get("state", {}).get("refused", "")
-        if refused:
+        if refused and not (refused == NEEDS_TOKEN and self._has_token(scope)):
             return str(refused)
         if not self._local_only and scope.get("path") in HEALTH_PATHS:
             return ""  # Load balancers probe with host names of their own.
@@ -220,3 +233,12 @@ class Gate:
         if site in (b"cross-site", b"same-site") and not (mode == b"navigate" and scope["method"] == "GET"):
             return "cross-site requests are not allowed"
         return ""
+
+    def _has_token(self, scope: Scope) -> bool:
+        return self._token is not None and (self._token.is_in_cookie(scope) or self._token.is_in_link(scope))
+
+    def redirect(self, scope: Scope) -> list[tuple[bytes, bytes]]:
+        """The headers of the redirect that answers an admitted request in place of its handler; usually none."""
+        if self._token is not None and self._token.is_in_link(scope):
+            return self._token.exchange(scope)
+        return []
