@@ -13,7 +13,7 @@ from typing import NamedTuple
 from tests.support.waiting import until
 from tests.systemd import disk
 
-MEMORY_MIB = 2048
+MEMORY_MIB = 1536
 USER, UID = "analyst", 1000
 
 

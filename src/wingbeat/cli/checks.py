@@ -29,6 +29,7 @@ from wingbeat.cli.running import data_dir_option
 from wingbeat.cli.sdk_features import ProbeFailed, built_environments, feature_problems
 from wingbeat.cli.served_settings import as_served
 from wingbeat.cli.server_checks import check_named_projects, check_server, check_storage, serving_storage
+from wingbeat.cli.systemd_unit import check_memory_limits, check_unit
 from wingbeat.installation import app_proxy, extra_command, install_command
 from wingbeat.sdk.internals import FEATURES
 from wingbeat.sdk.words import size_text
@@ -277,16 +278,6 @@ def _limits(settings: Settings) -> Iterator[Finding]:
         )
 
 
-def _memory_limits(settings: Settings) -> Iterator[Finding]:
-    from wingbeat.machine.system import delegation
-
-    if delegation.available():
-        yield Finding("memory limits", Level.OK, "enforced by cgroups")
-    else:
-        # No fault: most computers give their users no groups of their own.
-        yield Finding("memory limits", Level.OK, "enforced by polling memory usage: no cgroup is delegated")
-
-
 def _namespaces(settings: Settings) -> Iterator[Finding]:
     from wingbeat.images import sandbox
     from wingbeat.machine import SECRETS_FOLDER
@@ -450,7 +441,8 @@ CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
     _tools,
     _apptainer,
     _limits,
-    _memory_limits,
+    check_memory_limits,
+    check_unit,
     _budget,
     _namespaces,
     _isolation,

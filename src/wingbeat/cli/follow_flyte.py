@@ -7,7 +7,6 @@ A command needs it before it has a server, so `wingbeat up` records it in the fo
 from __future__ import annotations
 
 import contextlib
-import os
 
 from wingbeat.backup import BackupError
 from wingbeat.backup.locations import last_used
@@ -29,7 +28,7 @@ def follows_by_default(settings: Settings) -> bool:
     folder = DataFolder(settings.data_dir)
     if folder.follows_flyte is not None:
         return folder.follows_flyte
-    if folder.kept_port() is None and not os.access(folder.path / "wingbeat.db", os.F_OK):
+    if folder.is_unused:
         return True
     if other := find_elsewhere(folder, None):  # Two hosts must not open one SQLite file.
         raise UnknownAge(other.reason)

@@ -17,7 +17,20 @@ from wingbeat.sdk.removal import remove_tree
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.local.folder import DataFolder, FolderError
 
-KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml", "isolation", "preloading", "follow-flyte"})
+KEPT = frozenset(
+    {
+        CONFIG_NAME,
+        "lock",
+        "id",
+        "layout",
+        "port",
+        "flyte.yaml",
+        "isolation",
+        "preloading",
+        "follow-flyte",
+        "user-cgroups",
+    }
+)
 """Settings, and what clients know the server by."""
 _MARKS = ("id", "layout", "lock")
 """Removed last, so that the command can be repeated after a failure."""

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from wingbeat.cli import client
 from wingbeat.cli.errors import command
 from wingbeat.cli.slurm_status import slurm_facts
+from wingbeat.cli.systemd_unit import unit_facts
 from wingbeat.cli.terminal import style
 from wingbeat.sdk.advice import adapted
 from wingbeat.sdk.commands import Selection
@@ -112,7 +113,7 @@ def describe(folder: DataFolder, info: ServerInfo, more: dict[str, str] | None =
         lines["Log"] = info.log
     if problem := disk_problem(folder.path):
         lines["Warning"] = problem
-    lines |= slurm_facts(folder, info) | (more or {})
+    lines |= unit_facts(info) | slurm_facts(folder, info) | (more or {})
     selection = Selection(administrative=data_dir_option(folder))
     lines = {name: adapted(value, selection) for name, value in lines.items()}
     first = folder.first_command

@@ -12,7 +12,7 @@ from wingbeat.server.local.folder import DataFolder
 
 CHECKED = (
     *("auth", "tls", "apps_certificate", "isolation", "images", "containers", "python", "database", "storage"),
-    *("cpus", "memory", "gpus", "quotas", "share", "share_port", "oidc_roles"),
+    *("cpus", "memory", "memory_limits", "gpus", "quotas", "share", "share_port", "oidc_roles"),
     *SlurmFields.__annotations__,
 )
 

@@ -32,6 +32,7 @@ from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.retrying import up_with
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
 from wingbeat.cli.served_settings import checked_values
+from wingbeat.cli.systemd_unit import enter_own_scope, oom_warning
 from wingbeat.cli.terminal import echo, style
 from wingbeat.installation import MINIMUM_SDK, app_proxy, extra_command, sdk_too_old
 from wingbeat.log_files import rotate
@@ -89,6 +90,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
             warn_of_passwords(arguments)
         configured = checked_values(settings)
         record_default(settings)
+        settings, holds_session = enter_own_scope(settings, folder, held, detached=_LOG_VARIABLE in os.environ)
         settings = _choose_isolation(settings, folder)
         # Held from here on: nobody else can take it, or answer for us, while the rest comes up.
         listener = _listen(settings, folder)
@@ -122,6 +124,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
             host=socket.gethostname(),
             slurm_folder=str(settings.slurm_folder or ""),
             slurm_queues=tuple(parse_table(settings.slurm_queues)),
+            holds_session=holds_session,
         )
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)
@@ -144,10 +147,12 @@ def _greet(settings: Settings, folder: DataFolder, info: ServerInfo) -> None:
         return
     rule = "" if info.log else f"\n\n{CTRL_C.format(drain=settings.drain)}"
     echo(f"Wingbeat {__version__} is ready.\n{describe(folder, info)}{rule}")
-    _warn_of_unknown_projects(settings, info)
+    _warn_after_start(settings, info)
 
 
-def _warn_of_unknown_projects(settings: Settings, info: ServerInfo) -> None:
+def _warn_after_start(settings: Settings, info: ServerInfo) -> None:
+    if settings.systemd_scope and (risk := oom_warning(info)):
+        echo(f"Warning: {risk}", err=True)
     for warning in unknown_projects(settings, info.endpoint):
         echo(f"Warning: {warning}", err=True)
 
@@ -358,7 +363,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
         stop = command("wingbeat", "stop", "--data-dir", folder.path)
         echo(f"Wingbeat {ready[0].version} {said} (pid {ready[0].pid}).\n{describe(folder, ready[0])}")
         echo(f"\nStop it:\n  {stop}")
-        _warn_of_unknown_projects(settings, ready[0])
+        _warn_after_start(settings, ready[0])
         return
     why = f"exited with code {child.returncode}" if in_time else f"was not ready within {READY_SECONDS:g} s"
     if not in_time:

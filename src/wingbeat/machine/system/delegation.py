@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from dataclasses import replace
 from pathlib import Path
 
-from wingbeat.machine.system import cgroups
+from wingbeat.machine.system import cgroups, systemctl
 from wingbeat.machine.system.cgroups import Cgroup, read
 
 LEAF = "wingbeat-server"
+SERVER_SCOPE = re.compile(r"wingbeat-[0-9a-f]{16}\.scope")
+"""The unit that a server makes for itself, which is always delegated."""
 
 
 def available() -> Cgroup | None:
@@ -56,13 +59,25 @@ def _delegated(path: Path) -> bool:
     """Write access is not enough: root has it everywhere, and the cgroup's manager could add no more processes."""
     if path.stat().st_uid == os.geteuid() != path.parent.stat().st_uid:
         return True
+    if is_marked(path) or SERVER_SCOPE.fullmatch(path.name):
+        return True
+    if path.suffix in (".service", ".scope"):
+        return is_delegated_by_user(path)
+    me = str(os.getpid())
+    return all(pid in _ancestry(me) or me in _ancestry(pid) for pid in _occupants(path))
+
+
+def is_marked(path: Path) -> bool:
+    """Whether systemd has marked the cgroup as delegated."""
     for attribute in ("user.delegate", "trusted.delegate"):
         with contextlib.suppress(OSError):
             return os.getxattr(path, attribute) == b"1"
-    if path.suffix in (".service", ".scope"):
-        return False
-    me = str(os.getpid())
-    return all(pid in _ancestry(me) or me in _ancestry(pid) for pid in _occupants(path))
+    return False
+
+
+def is_delegated_by_user(unit: Path) -> bool:
+    """Asks this user's manager, which marks no cgroup, at least up to systemd 257. It owns them all anyway."""
+    return f"user@{os.geteuid()}.service" in unit.parent.parts and systemctl.show(unit.name, "Delegate") == "yes"
 
 
 def _ancestry(pid: str) -> list[str]:

@@ -251,7 +251,14 @@ class MachineFields:
         "other users and machines.",
     )
     memory_limits: Literal["auto", "cgroup", "watchdog", "off"] = Field(
-        "auto", description="How a task's memory limit is enforced. auto: with cgroups where available."
+        "auto",
+        description="How a task's memory limit is enforced. auto: with cgroups where available, but not in a unit "
+        "of the user's systemd manager if the data folder is from release 0.4 or earlier.",
+    )
+    systemd_scope: bool = Field(
+        True,
+        description="Move from a terminal's systemd unit to a scope of the server's own, in which one task's memory "
+        "kill stops nothing else.",
     )
     containers: Literal["auto", "podman", "docker", "apptainer", "sandbox", "host"] = Field(
         "auto",

@@ -9,6 +9,7 @@ server.json   who holds the lock; stale when nobody does
 isolation     `sandbox` if that is the default under --auth
 preloading    `all` if that is the default of --preload-libraries; only release 0.2.0 wrote it
 follow-flyte  `on` or `off`, the default of the setting `follow_flyte`
+user-cgroups  `cgroup` if --memory-limits auto means that under a user's systemd manager; missing up to release 0.4
 caches/       downloads that the sandboxes of a project share
 flyte.yaml    the clients' configuration
 auth/         with --auth: the owner's token, the TLS certificate and the local CA
@@ -98,6 +99,8 @@ class ServerInfo(msgspec.Struct, frozen=True, kw_only=True):
     """About its storage, as of its start."""
     slurm_folder: str = ""
     slurm_queues: tuple[str, ...] = ()
+    holds_session: bool = False
+    """It has left a login session for a systemd scope, and keeps that session open."""
 
     def is_alive(self) -> bool:
         """Whether this very process still runs."""
@@ -271,6 +274,18 @@ class DataFolder:
 
     def keep_follows_flyte(self, follows: bool) -> None:
         self._write("follow-flyte", "on\n" if follows else "off\n")
+
+    @property
+    def is_unused(self) -> bool:
+        """No server has served it yet, and no backup was restored into it."""
+        return self.kept_port() is None and not os.access(self.path / "wingbeat.db", os.F_OK)
+
+    @property
+    def defaults_to_user_cgroups(self) -> bool:
+        return self._read("user-cgroups") == "cgroup"
+
+    def default_to_user_cgroups(self) -> None:
+        self._write("user-cgroups", "cgroup\n")
 
     def default_to_sandbox(self) -> None:
         self._write("isolation", "sandbox\n")
