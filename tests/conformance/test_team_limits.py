@@ -83,8 +83,14 @@ def test_a_parent_lends_its_gpu_to_a_run_that_its_suspended_child_waits_for(star
     assert server.finish(parent, 30)["phase"] == "SUCCEEDED"
 
 
-def test_a_rate_spaces_the_tasks_that_were_admitted_while_their_worker_loaded(start_server):
+@pytest.mark.parametrize("restart", [False, True])
+def test_a_rate_spaces_the_tasks_that_were_admitted_while_their_worker_loaded(start_server, restart):
     server = start_server("--queue-rates", "api=1/s")
-    (delays,) = server.go("rated", "main", "--count", "8")["outputs"]
+    run = server.start("rated", "main", "--count", "8")
+    if restart:  # while the worker holds the others
+        server.until(run, lambda actions: any(each["phase"] == "SUCCEEDED" for each in actions))
+        server.stop("--keep-tasks")
+        server.up()
+    (delays,) = server.finish(run)["outputs"]
     # A slow host only makes a start later.
     assert len(delays) == 8 and all(delay >= number - 0.3 for number, delay in enumerate(delays)), delays
