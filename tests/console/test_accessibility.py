@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
+from tests.support.waiting import until
 
 from .conftest import LAB, PROJECT
 
@@ -36,6 +37,10 @@ VIEWS = {  # The path, what to click, and a text that shows that the view has lo
     "colours": (f"{LAB}/runs/chart?tab=logs", "", "code 47"),
     "blocked-report": (f"{LAB}/runs/chart?tab=report", "", "Load external content"),
 }
+OUT_OF_REACH = """() => [...document.querySelectorAll("main :is(a, button, select, input, [role=option])")]
+  .filter((each) => each.checkVisibility() && !each.closest(".react-flow, [data-dense=true]"))
+  .filter((each) => [...each.getClientRects()].some(({ left, right }) => left < 0 || right > innerWidth))
+  .map((each) => each.outerHTML.slice(-120))"""
 
 
 def audit(page, name):
@@ -51,6 +56,20 @@ def audit(page, name):
         assert not serious, str([(theme, each["id"], each["nodes"][0]["html"]) for each in serious])
 
 
+def fits_a_phone(page, name):
+    """Nothing that can be pressed is beyond the edge, except in a graph or a preview of data, which pan."""
+    before = page.viewport_size
+    page.set_viewport_size({"width": 390, "height": 800})
+    expect(page.locator("html")).to_have_js_property("scrollWidth", 390)
+    until(lambda: not page.evaluate(OUT_OF_REACH), 10, lambda: f"room for {page.evaluate(OUT_OF_REACH)}")
+    if folder := os.environ.get("CONSOLE_SCREENSHOTS"):
+        for theme in ("light", "dark"):
+            page.emulate_media(color_scheme=theme)
+            page.wait_for_selector(f"html[data-mantine-color-scheme={theme}]")
+            page.screenshot(path=f"{folder}/{name}-phone-{theme}.png", full_page=True, animations="disabled")
+    page.set_viewport_size(before)
+
+
 @pytest.mark.parametrize("name", VIEWS)
 def test_view_is_accessible_and_fits_a_phone(page, name):
     path, click, text = VIEWS[name]
@@ -60,5 +79,4 @@ def test_view_is_accessible_and_fits_a_phone(page, name):
     expect(page.get_by_text(text).first).to_be_visible()
     expect(page.locator("[aria-busy]")).to_have_count(0)
     audit(page, name)
-    page.set_viewport_size({"width": 390, "height": 800})
-    expect(page.locator("html")).to_have_js_property("scrollWidth", 390)
+    fits_a_phone(page, name)

@@ -58,7 +58,10 @@ def test_a_long_word_in_an_error_leaves_the_other_columns_in_view(page, flows):
     flows.submit("long-word", "reject", "--size", "400")
     page.goto(f"{PROJECT}/overview")
     expect(page.get_by_role("link", name="long-word")).to_be_visible()
-    assert region(page, "Failures by error").locator(".table").evaluate("(t) => t.scrollWidth - t.clientWidth") == 0
+    assert (
+        region(page, "Failed, and not recovered").locator(".table").evaluate("(t) => t.scrollWidth - t.clientWidth")
+        == 0
+    )
 
 
 def test_a_secret_that_exists_is_to_be_replaced(page):

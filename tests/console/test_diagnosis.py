@@ -107,8 +107,8 @@ def test_a_cache_miss_says_what_changed(page, shop):
 def test_the_overview_leads_to_failures_and_measures_usage(page):
     page.goto("/")
     page.get_by_role("link", name="Overview").click()
-    failures = region(page, "Failures by error")
-    expect(failures).to_contain_text("depth must be positive")
+    failures = region(page, "Failed, and not recovered")
+    expect(failures).to_contain_text("ValueError")
     expect(region(page, "Load now")).to_contain_text(re.compile("of 5 reserved.*Disk.*used"))
     page.get_by_label("Project", exact=True).select_option("default")
     page.get_by_label("Domain").select_option("production")
@@ -117,6 +117,7 @@ def test_the_overview_leads_to_failures_and_measures_usage(page):
     button(page, "Measure storage and CPU time").click()
     expect(region(page, "Usage by project").get_by_role("cell").last).to_have_text(re.compile(r"[\d.]+ [KM]iB"))
     failures.get_by_role("link", name="sweep-deep").click()
+    tab(page, "Failures")
     expect(button(page, "Show 3 actions")).to_be_visible()
 
 

@@ -89,7 +89,7 @@ def test_a_condition_is_approved_on_a_phone(firefox, flows):
     firefox.click("nav a", "Runs")
     firefox.wait_in_view("tbody tr", "waiting for a signal")
     firefox.click("a", "release-firefox")
-    firefox.click("button", "Needs a signal")
+    firefox.click("button", "Jump to signal")
     firefox.wait_in_view("button", "Yes")
     firefox.screenshot("phone-signal")
     firefox.click("button", "Yes")

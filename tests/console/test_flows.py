@@ -118,15 +118,15 @@ def test_a_condition_is_approved_on_a_phone(page, flows):
     picture(page, "phone-menu")
     page.get_by_role("link", name="Runs", exact=True).click()
     run = table_row(page, name)
-    expect(run).to_contain_text(re.compile("waiting for a signal.*Needs a signal"))
+    expect(run).to_contain_text("Waiting for a signal")
     assert page.locator(".sidebar").bounding_box()["height"] < PHONE["height"] / 10
     for part in (run.get_by_text("flows.release"), run.locator("time")):
         expect(part).to_be_in_viewport(ratio=0.99)
     picture(page, "phone-runs")
     run.get_by_role("link", name=name, exact=True).click()
-    expect(page).to_have_title(re.compile("needs a signal"))
+    expect(page).to_have_title(re.compile("waiting for a signal"))
     for _ in range(2):  # The second time, its action is selected already.
-        button(page, "Needs a signal").click()
+        button(page, "Jump to signal").click()
         expect(button(page, "Yes")).to_be_in_viewport(ratio=0.99)
     picture(page, "phone-signal")
     button(page, "Yes").click()

@@ -43,7 +43,7 @@ def test_filters_stay_in_the_url_and_runs_abort_in_bulk(page, shop):
     page.reload()
     expect(rows).to_have_count(2)
     page.goto(f"{PROJECT}/runs?show=paused")
-    expect(rows).to_contain_text([re.compile("Needs a signal.*release-candidate.*waiting for a signal")])
+    expect(rows).to_contain_text([re.compile("Waiting for a signal.*release-candidate")])
     page.get_by_label("Domain").select_option("staging")
     expect(page.locator("pre")).to_contain_text(" run -p default -d staging --data-dir .. hello.py")
 
@@ -181,14 +181,14 @@ def test_a_viewer_is_offered_no_operation(page):
         "secrets": ("price-key",),
         "apps/web": ("Revisions",),
         "runs/bad-depth": ("Jump to first failure",),
-        "runs/release-candidate": ("Needs a signal",),
+        "runs/release-candidate": ("Jump to signal",),
     }.items():
         page.goto(f"{PROJECT}/{path}")
         for text in ("guest", *loaded):
             expect(page.get_by_text(text).first).to_be_visible()
         expect(page.get_by_role("button", name=operations)).to_have_count(0)
         expect(page.get_by_role("switch", disabled=False)).to_have_count(0)
-    button(page, "Needs a signal").click()
+    button(page, "Jump to signal").click()
     expect(page.get_by_text("Ship it?")).to_be_visible()
     expect(page.get_by_role("button", name=operations)).to_have_count(0)
 

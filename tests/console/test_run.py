@@ -123,7 +123,7 @@ def test_recover_with_the_newest_deployed_version(page, shop, tmp_path):
 
 def test_signal_conditions(page, shop):
     page.goto(shop.submit("signals", "release"))
-    button(page, "Needs a signal").click()
+    button(page, "Jump to signal").click()
     button(page, "No").click()
     row(page, "build").click()
     button(page, "Send signal").click()

@@ -8,7 +8,7 @@ import { LIVE_MS } from "../api/queries";
 import { useMayRun } from "../api/session";
 import { visible } from "../lib/format";
 import { useNamed, useUrlState } from "../lib/location";
-import { isTerminal, phaseOf } from "../lib/phases";
+import { isTerminal, phaseOf, phaseWords } from "../lib/phases";
 import { ActionLog } from "../logs/ActionLog";
 import { revealAction } from "../run/useSelected";
 import { Abort } from "../runs/Abort";
@@ -19,7 +19,12 @@ import { Overview } from "./Overview";
 import { Report } from "./Report";
 import { UsageHistory } from "./UsageHistory";
 
-export function ActionPanel({ name }: { name: string }) {
+interface Props {
+  name: string;
+  suspended: boolean;
+}
+
+export function ActionPanel({ name, suspended }: Props) {
   const actionId = { run: useNamed(), name };
   const query = useQuery({
     queryKey: ["action", actionId],
@@ -32,12 +37,12 @@ export function ActionPanel({ name }: { name: string }) {
   }, [chosen]);
   return (
     <section id="action" className="card pane" aria-label="Action">
-      <Loaded query={query}>{(action) => <Details name={name} action={action} />}</Loaded>
+      <Loaded query={query}>{(action) => <Details name={name} suspended={suspended} action={action} />}</Loaded>
     </section>
   );
 }
 
-function Details({ name, action }: { name: string; action: ActionDetailsJson }) {
+function Details({ name, suspended, action }: Props & { action: ActionDetailsJson }) {
   const run = useNamed();
   const mayRun = useMayRun()(run.project);
   const [state, update] = useUrlState();
@@ -61,7 +66,7 @@ function Details({ name, action }: { name: string; action: ActionDetailsJson }) 
     >
       <Group gap="xs" px="md" pt="xs" mih={42}>
         <Title order={2}>{title}</Title>
-        <Status state={phase} />
+        <Status state={suspended ? "suspended" : phase} />
         <Group gap="xs" ml="auto">
           {attempts.length > 1 && (
             <NativeSelect
@@ -70,7 +75,7 @@ function Details({ name, action }: { name: string; action: ActionDetailsJson }) 
               onChange={({ target }) => update({ attempt: target.value })}
               data={attempts.map((each) => ({
                 value: String(each.attempt),
-                label: `Attempt ${String(each.attempt)}: ${phaseOf(each.phase)}`,
+                label: `Attempt ${String(each.attempt)}: ${phaseWords(phaseOf(each.phase))}`,
               }))}
             />
           )}

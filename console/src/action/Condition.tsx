@@ -3,20 +3,21 @@ import { useInputState } from "@mantine/hooks";
 import { useMutation } from "@tanstack/react-query";
 import type { ActionDetailsJson } from "flyteidl2/workflow/run_definition_pb";
 import type { EventPayloadJson } from "flyteidl2/workflow/run_service_pb";
+import type { ReactNode } from "react";
 import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
 import { visible } from "../lib/format";
-import { useScope } from "../lib/location";
 import { Failure } from "../ui/states";
 
-export function Condition({ action }: { action: ActionDetailsJson }) {
-  const mayRun = useMayRun()(useScope().project);
+export function Condition({ action, children }: { action: ActionDetailsJson; children?: ReactNode }) {
+  const mayRun = useMayRun()(action.id?.run?.project ?? "");
   const { name, prompt = name, description } = action.condition ?? {};
   const answer = action.signalInfo?.output?.scalar?.primitive;
   return (
     <Stack className="card padded" gap="xs">
       <Text fw={600}>{visible(prompt)}</Text>
       {description && <Text>{visible(description)}</Text>}
+      {children}
       {answer && <Text>Answered: {visible(Object.values(answer).join())}</Text>}
       {mayRun && !action.status?.endTime && <SignalForm action={action} />}
     </Stack>

@@ -5,19 +5,21 @@ export interface Scope {
   domain: string;
 }
 
-/** Times are milliseconds since 1970. A span is an attempt, a kind, a start and an end. `number` says which of its parent's calls of that task it is, from 1, if that is known. */
+/** Times are milliseconds since 1970. A span is an attempt, a kind, a start and an end. `number` says which of its parent's calls of that task it is, from 1, if that is known. `logs` are the attempts that may have a log. A `suspended` action has the phase `running`, and no process. */
 export interface Action {
   attempts: number;
   cached: boolean;
   end: number | null;
   group: string;
   id: string;
+  logs: number[];
   name: string;
   number: number | null;
   parent: string;
   phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
-  spans: [number, "backoff" | "paused" | "queued" | "running" | "starting", number, number | null][];
+  spans: [number, "backoff" | "paused" | "queued" | "running" | "starting" | "suspended", number, number | null][];
   start: number;
+  suspended: boolean;
 }
 
 export interface ActionList {
@@ -59,6 +61,7 @@ export interface Amount {
 export interface AppDetails {
   counts_requests: boolean;
   history: Sample[];
+  intervals: Interval[];
   revisions: Revision[];
   view: AppView;
 }
@@ -176,11 +179,32 @@ export interface CacheSource {
   run: string;
 }
 
+/** `mean_ms` covers the `executed` calls: those that have ended, and were neither reused nor cached. */
+export interface CalledTask {
+  calls: number;
+  executed: number;
+  failed: number;
+  mean_ms: number | null;
+  runs: CallsInRun[];
+  task: string;
+}
+
 /** `count` actions of one task, trace or condition. */
 export interface Calls {
   name: string;
   count: number;
   reason: string;
+}
+
+/** `name` is the task's in the run's timeline. */
+export interface CallsInRun {
+  calls: number;
+  failed: number;
+  last: string;
+  mean_ms: number | null;
+  name: string;
+  run: string;
+  unfinished: number;
 }
 
 /** `holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`. `quota` is the part of the budget that the project may use, if that is limited. */
@@ -191,6 +215,7 @@ export interface Capacity {
   queues: Queue[];
   quota?: BudgetUse;
   running: ActionList;
+  suspended: ActionList;
   waiting: ActionList;
 }
 
@@ -207,6 +232,17 @@ export interface ClientConfig {
   issuer: string;
   org: string;
   project: string;
+}
+
+/** `lines` are those of `file`. With `earlier`, changes are relative to that run's code, and `other_changes` names changed files that are not source. `problem` says why something is not shown. */
+export interface CodeView {
+  earlier: string;
+  failure: FailedLine | null;
+  file: string;
+  files: SourceFile[];
+  lines: ["" | "added" | "changed" | "removed", number, string][];
+  other_changes: string[];
+  problem: string;
 }
 
 export interface Comparison {
@@ -241,6 +277,13 @@ export interface FailedActions {
   tasks: string[];
 }
 
+/** The innermost frame of the traceback that is in the bundle. */
+export interface FailedLine {
+  file: string;
+  number: number;
+  text: string;
+}
+
 export interface FailedRuns {
   code: string;
   count: number;
@@ -271,6 +314,13 @@ export interface FileList {
   total: number;
 }
 
+/** Unless it `recovers` the earlier run, it is a rerun. */
+export interface FollowUp {
+  phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
+  recovers: boolean;
+  run: string;
+}
+
 export interface GridRow {
   start: string;
   times: ScheduledTime[];
@@ -291,6 +341,14 @@ export interface InputMatches {
   actions: string[];
   truncated: boolean;
   unread: number;
+}
+
+/** `start` is in seconds since 1970. `errors` are the responses with a status of 500 or more. */
+export interface Interval {
+  start: number;
+  responses: number;
+  errors: number;
+  latency_ms: Latency | null;
 }
 
 export interface Io {
@@ -410,14 +468,16 @@ export interface Output {
   next: number;
 }
 
-/** `server` is for admins of all projects. A cluster has no `budget`. */
+/** `server` is for admins of all projects. A cluster has no `budget`. `signals` are the oldest conditions that wait, whatever the period. `grouped` counts the failed runs that were grouped by error, also in groups that are not listed. */
 export interface Overview {
   budget?: BudgetUse;
   failures: FailedRuns[];
+  grouped: number;
   history: RunCounts[];
   projects: ProjectLoad[];
   schedules: LateSchedule[];
   server?: ServerStatus;
+  signals: ActionList;
 }
 
 export interface PagedLine {
@@ -546,6 +606,9 @@ export interface Resources {
   "cache-miss": CacheMiss;
   recovery: RecoveryReport;
   "stale-hits": StaleHits;
+  code: CodeView;
+  "follow-ups": FollowUp[];
+  calls: CalledTask[];
 }
 
 /** A replica that ended without being asked to. */
@@ -649,6 +712,11 @@ export interface Session {
   user: string;
 }
 
+export interface SourceFile {
+  change: "" | "added" | "changed" | "removed";
+  name: string;
+}
+
 /** Cache hits whose outputs were computed by other code. `advice` says how to replace them. */
 export interface StaleHits {
   hits: Calls[];
@@ -674,12 +742,14 @@ export interface Story {
   job: string;
 }
 
-/** In the list of runs, `paused` says that one of its conditions waits for a signal, and `zone` is the trigger's, in which to show `scheduled`. */
+/** In the list of runs, `paused` says that one of its conditions waits for a signal, and `zone` is the trigger's, in which to show `scheduled`. With `details`, a run that succeeded has `failed_actions`, and a build its `image`. */
 export interface Summary {
   action: string;
   created: string;
   domain: string;
   ended: string | null;
+  failed_actions?: number;
+  image?: string;
   note: string;
   paused?: boolean;
   phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
@@ -692,12 +762,13 @@ export interface Summary {
   zone?: string;
 }
 
-/** `mean_ms` covers the calls that have ended. */
+/** `mean_ms` covers the calls that have ended, and were neither cached nor reused by a recovery. */
 export interface TaskCalls {
   cached: number;
   calls: number;
   failed: number;
   mean_ms: number | null;
+  reused: number;
 }
 
 /** `changes` leaves out those that the root task has too. */
@@ -734,6 +805,7 @@ export interface TimeRun {
   backfill: string;
 }
 
+/** `recent` has its newest runs, the newest first. */
 export interface Trigger {
   active: boolean;
   error: string;
@@ -743,6 +815,7 @@ export interface Trigger {
   next: string[];
   on_artifact: boolean;
   overlap: string;
+  recent: TriggeredRun[];
   scheduled: boolean;
   task: string;
   when: string;
@@ -764,6 +837,11 @@ export interface TriggerChange {
 export interface TriggerHistory {
   changes: TriggerChange[];
   keeps_state: boolean;
+}
+
+export interface TriggeredRun {
+  phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
+  run: string;
 }
 
 /** `problem` says why the latest measurement failed. */

@@ -14,6 +14,8 @@ import { appState } from "../ui/Status";
 import { AppKeys } from "./AppKeys";
 import { HistoryChart } from "./HistoryChart";
 import { operate } from "./operate";
+import { ResponseCharts } from "./ResponseCharts";
+import { Restart } from "./Restart";
 import { Revisions } from "./Revisions";
 import { Statistics } from "./Statistics";
 
@@ -31,10 +33,15 @@ export default function AppPage() {
             {(details.view.note || details.view.state === "failed") && (
               <Notice state={details.view.state}>{visible(details.view.message)}</Notice>
             )}
+            {details.view.restarting && <Notice state="starting">Restarting: new replicas are starting.</Notice>}
+            {details.view.restart_failure && (
+              <Notice state="failed">The restart failed: {visible(details.view.restart_failure)}</Notice>
+            )}
             {details.view.warning && <Notice state="degraded">{details.view.warning} in the last hour.</Notice>}
             <AppFacts {...details} />
             <Jobs app={name} />
             {details.view.statistics && <Statistics {...details.view.statistics} />}
+            {details.intervals.length > 0 && <ResponseCharts intervals={details.intervals} />}
             <div className="columns">
               <HistoryChart title="Replicas" field="replicas" history={details.history} />
               {details.counts_requests && (
@@ -59,9 +66,12 @@ function StartOrStop({ app }: { app: AppView }) {
       <Text>It will serve requests again.</Text>
     </Confirm>
   ) : (
-    <Confirm danger label="Stop" title={`Stop ${app.app.name}?`} perform={() => operate(app, "stop")}>
-      <Text>Requests will fail until you start it again.</Text>
-    </Confirm>
+    <>
+      <Restart app={app} />
+      <Confirm danger label="Stop" title={`Stop ${app.app.name}?`} perform={() => operate(app, "stop")}>
+        <Text>Requests will fail until you start it again.</Text>
+      </Confirm>
+    </>
   );
 }
 

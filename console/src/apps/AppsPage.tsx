@@ -1,6 +1,4 @@
-import { useQuery } from "@tanstack/react-query";
-import { post } from "../api/http";
-import type { AppView } from "../api/types";
+import { LIVE_MS } from "../api/queries";
 import { flyteCommand } from "../lib/commands";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
@@ -9,10 +7,11 @@ import { Link, NewTabLink } from "../ui/links";
 import { Empty, Loaded } from "../ui/states";
 import { appState, Status } from "../ui/Status";
 import { When } from "../ui/When";
+import { useApps } from "./useApps";
 
 export default function AppsPage() {
   const { project, domain } = useScope();
-  const query = useQuery({ queryKey: ["apps"], queryFn: () => post<AppView[]>("/wingbeat/apps/list", {}) });
+  const query = useApps(3 * LIVE_MS);
   return (
     <Page title="Apps">
       <Loaded query={query}>

@@ -8,7 +8,7 @@ interface Options {
 
 export function operate(
   { app: { project, domain, name } }: AppView,
-  verb: "start" | "stop" | "rollback" | "traffic",
+  verb: "start" | "stop" | "restart" | "rollback" | "traffic",
   options?: Options,
 ) {
   return post<AppView>(`/wingbeat/apps/${verb}`, { project, domain, name, ...options });

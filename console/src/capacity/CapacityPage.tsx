@@ -12,7 +12,7 @@ import { Elapsed } from "../ui/Elapsed";
 import { Page, Section } from "../ui/layout";
 import { Link } from "../ui/links";
 import { Empty, Loaded } from "../ui/states";
-import { Status } from "../ui/Status";
+import { Status, type State } from "../ui/Status";
 import { BudgetMeters } from "./BudgetMeters";
 
 function withKeys(whole: number | string, key: number | string) {
@@ -27,7 +27,7 @@ export default function CapacityPage() {
   return (
     <Page title="Capacity" actions={admin && <PauseButton target={{}} suffix=" server" />}>
       <Loaded query={query}>
-        {({ budget, quota, holders = [], queues, waiting, paused, running }) => (
+        {({ budget, quota, holders = [], queues, waiting, paused, suspended, running }) => (
           <>
             {budget && (
               <div className="card padded columns">
@@ -55,10 +55,7 @@ export default function CapacityPage() {
                   ["Overlap policy", ({ overlap }) => overlap],
                   ["Priority", ({ priority }) => priority],
                   ["Unfinished actions of this project", ({ actions }) => actions.toLocaleString()],
-                  [
-                    "Admission",
-                    ({ name }) => (findPause(pauses, { queue: name }) ? <Status state="paused" /> : "Open"),
-                  ],
+                  ["Admission", ({ name }) => (findPause(pauses, { queue: name }) ? <Status state="held" /> : "Open")],
                   admin && ["Actions", ({ name }) => <PauseButton target={{ queue: name }} />, 110],
                 ]}
               />
@@ -66,6 +63,7 @@ export default function CapacityPage() {
             <PausedRuns />
             <Actions title="Waiting to start" {...waiting} />
             {paused.total > 0 && <Actions title="Waiting for a signal" {...paused} />}
+            {suspended.total > 0 && <Actions title="Suspended" state="suspended" {...suspended} />}
             <Actions title="Running" {...running} />
           </>
         )}
@@ -99,7 +97,7 @@ function Holders({ holders }: { holders: Holder[] }) {
   );
 }
 
-function Actions({ title, total, actions }: Capacity["waiting"] & { title: string }) {
+function Actions({ title, state, total, actions }: Capacity["waiting"] & { title: string; state?: State }) {
   const count = (
     <span className="dim">
       {total > actions.length && `The oldest ${actions.length} of `}
@@ -112,7 +110,7 @@ function Actions({ title, total, actions }: Capacity["waiting"] & { title: strin
         rows={actions}
         empty={<Empty title="Nothing in this project." />}
         columns={[
-          ["Status", ({ phase }) => <Status state={phase} />, 120],
+          ["Status", ({ phase }) => <Status state={state ?? phase} />, 120],
           [
             "Action",
             (each) => <Link href={actionPath(each, each.run, each.action)}>{each.task || each.action}</Link>,

@@ -22,12 +22,17 @@ export function TaskDurations({ tasks, before, after }: { tasks: TaskComparison[
 
 function Calls({ of, baseline = null }: { of: TaskCalls | null; baseline?: number | null }) {
   if (!of) return <span className="dim">Not called</span>;
-  const { mean_ms: mean, calls, failed, cached } = of;
+  const { mean_ms: mean, calls, failed, cached, reused } = of;
   const change = mean === null || baseline === null ? 0 : Math.round(mean - baseline);
-  const counts = [plural(calls, "call"), failed && `${failed} failed`, cached && `${cached} cached`];
+  const counts = [
+    plural(calls, "call"),
+    failed && `${failed} failed`,
+    cached && `${cached} cached`,
+    reused && `${reused} reused`,
+  ];
   return (
     <>
-      {mean === null ? "Unfinished" : duration(mean)}
+      {mean !== null ? duration(mean) : cached + reused === calls ? "Did not run" : "Unfinished"}
       {change !== 0 && ` (${change > 0 ? "+" : "−"}${duration(Math.abs(change))})`}
       <span className="dim"> · {counts.filter(Boolean).join(", ")}</span>
     </>

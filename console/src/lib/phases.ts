@@ -1,10 +1,11 @@
-/** What needs attention comes first. */
+/** What needs attention comes first. To Flyte, a suspended action is running. */
 export const PHASES = [
   "failed",
   "timed-out",
   "running",
   "starting",
   "paused",
+  "suspended",
   "waiting",
   "queued",
   "aborted",
@@ -25,4 +26,8 @@ export function phaseOf(name = ""): Phase {
   return PHASES.find((phase) => word.startsWith(phase)) ?? "unknown";
 }
 
-export const phaseLabel = (phase: string) => phase.charAt(0).toUpperCase() + phase.slice(1).replaceAll("-", " ");
+/** As in the terminal. Only a condition is ever in the phase `paused`; what an operator pauses is `held`. */
+export const phaseWords = (phase: string) =>
+  ({ paused: "waiting for a signal", held: "paused" })[phase] ?? phase.replaceAll("-", " ");
+
+export const phaseLabel = (phase: string) => phaseWords(phase).replace(/^./, (first) => first.toUpperCase());

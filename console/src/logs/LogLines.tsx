@@ -1,12 +1,12 @@
 import "./logs.css";
 import { Highlight, Text, UnstyledButton } from "@mantine/core";
 import { useVirtualizer } from "@tanstack/react-virtual";
-import { useLayoutEffect, useRef, type UIEvent } from "react";
+import { useLayoutEffect, useRef, type ReactNode, type UIEvent } from "react";
 import type { AppLogLine } from "../api/types";
 import { clock, visible } from "../lib/format";
 import { Ansi } from "./Ansi";
 
-type LogLine = Omit<AppLogLine, "replica"> & { replica?: string };
+type LogLine = Omit<AppLogLine, "replica" | "at"> & { at: string | number };
 
 const LINE_HEIGHT = 20;
 
@@ -17,9 +17,14 @@ interface Props<T> {
   pinned: boolean;
   onPin: (pinned: boolean) => void;
   onJump?: (line: T) => void;
+  /** Where each line comes from, in a log of several. */
+  source?: (line: T) => ReactNode;
+  label?: string;
+  empty?: string;
 }
 
-export function LogLines<T extends LogLine>({ lines, search, pinned, onPin, onJump }: Props<T>) {
+export function LogLines<T extends LogLine>(props: Props<T>) {
+  const { lines, search, pinned, onPin, onJump, source, label = "Log", empty } = props;
   const scroller = useRef<HTMLDivElement>(null);
   const lastTop = useRef(0);
   const list = useVirtualizer({
@@ -42,10 +47,19 @@ export function LogLines<T extends LogLine>({ lines, search, pinned, onPin, onJu
   }
 
   return (
-    <div ref={scroller} className="log" role="log" aria-label="Log" aria-live="off" tabIndex={0} onScroll={onScroll}>
+    <div
+      ref={scroller}
+      className="log"
+      role="log"
+      aria-label={label}
+      data-merged={!!source}
+      aria-live="off"
+      tabIndex={0}
+      onScroll={onScroll}
+    >
       {!lines.length && (
         <Text c="dimmed" p="md">
-          {search ? "No lines match." : "No output."}
+          {empty ?? (search ? "No lines match." : "No output.")}
         </Text>
       )}
       <div style={{ height }}>
@@ -65,8 +79,9 @@ export function LogLines<T extends LogLine>({ lines, search, pinned, onPin, onJu
                     {clock(line.at)}
                   </UnstyledButton>
                 ) : (
-                  <time title={line.at}>{clock(line.at)}</time>
+                  <time title={new Date(line.at).toISOString()}>{clock(line.at)}</time>
                 )}
+                {source?.(line)}
                 {search ? (
                   <Highlight inherit highlight={search}>
                     {visible(line.text)}

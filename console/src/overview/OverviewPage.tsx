@@ -9,13 +9,13 @@ import { PERIODS } from "../runs/RunFilters";
 import { Facts, Page, Section } from "../ui/layout";
 import { Meter } from "../ui/Meter";
 import { Loaded, Notice } from "../ui/states";
-import { FailedRuns, LateSchedules } from "./Problems";
+import { Inbox } from "./Inbox";
 import { Projects } from "./Projects";
 import { RunHistory } from "./RunHistory";
 
 export default function OverviewPage() {
   const [{ hours = "24" }, update] = useUrlState();
-  const url = `/wingbeat/v1/overview${queryString({ ...useScope(), hours })}`;
+  const url = `/wingbeat/v1/overview${queryString({ ...useScope(), hours, unrecovered: "true" })}`;
   const query = useQuery({
     queryKey: [url],
     queryFn: ({ signal }) => get<Overview>(url, signal),
@@ -40,12 +40,11 @@ export default function OverviewPage() {
                 {visible(problem)}
               </Notice>
             ))}
+            <Inbox {...overview} />
             <div className="columns">
               <RunHistory {...overview} hours={Number(hours)} />
               <Load {...overview} />
             </div>
-            <FailedRuns {...overview} />
-            <LateSchedules {...overview} />
             <Projects {...overview} hours={Number(hours)} />
           </>
         )}

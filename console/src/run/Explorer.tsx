@@ -3,7 +3,8 @@ import { lazy, Suspense, useMemo } from "react";
 import type { Params } from "../api/http";
 import { contains, errorText, plural } from "../lib/format";
 import { useUrlState } from "../lib/location";
-import { PHASES } from "../lib/phases";
+import { PHASES, phaseWords } from "../lib/phases";
+import { RunLog } from "../logs/RunLog";
 import { SearchBox } from "../ui/SearchBox";
 import { Loaded, Loading } from "../ui/states";
 import { criticalPath } from "./analysis";
@@ -13,6 +14,7 @@ import { countPhases, withAncestors, type Node, type Tree } from "./tree";
 import { useInputSearch } from "./useInputSearch";
 
 const Graph = lazy(() => import("./Graph"));
+const Code = lazy(() => import("../code/Code"));
 
 export function Explorer({ tree, loading }: { tree: Tree; loading: boolean }) {
   const [{ view, q, show, error }, update] = useUrlState();
@@ -33,19 +35,21 @@ export function Explorer({ tree, loading }: { tree: Tree; loading: boolean }) {
     return withAncestors(candidates.filter((node) => passes(node) && found(node)));
   }, [tree, actions, critical, q, filter, group, byInput.ids]);
   const narrow = (by: Params) => update({ ...by, view: view === "failures" ? "" : view });
+  const listsActions = view !== "log" && view !== "code";
   const options = [
     { value: "", label: plural(actions.length, "action") },
     ...PHASES.filter((phase) => counts.has(phase) || phase === filter).map((value) => ({
       value,
-      label: `${(counts.get(value) ?? 0).toLocaleString()} ${value}`,
+      label: `${(counts.get(value) ?? 0).toLocaleString()} ${phaseWords(value)}`,
     })),
     { value: "critical", label: "Critical path" },
   ];
   return (
     <Tabs
+      id="explorer"
       className="card pane"
       variant="pills"
-      value={view === "graph" || view === "failures" ? view : "timeline"}
+      value={["graph", "failures", "log", "code"].includes(view ?? "") ? view : "timeline"}
       onChange={(value) => update({ view: value ?? "" })}
     >
       <Group gap="xs" p="xs">
@@ -56,6 +60,12 @@ export function Explorer({ tree, loading }: { tree: Tree; loading: boolean }) {
           <Tabs.Tab py={8} value="graph">
             Graph
           </Tabs.Tab>
+          <Tabs.Tab py={8} value="log">
+            Run log
+          </Tabs.Tab>
+          <Tabs.Tab py={8} value="code">
+            Code
+          </Tabs.Tab>
           {(counts.has("failed") || counts.has("timed-out") || view === "failures") && (
             <Tabs.Tab py={8} value="failures">
               Failures
@@ -63,25 +73,29 @@ export function Explorer({ tree, loading }: { tree: Tree; loading: boolean }) {
           )}
         </Tabs.List>
         {loading && <Loader size="xs" role="img" aria-label="Loading more actions" />}
-        <SearchBox
-          label="Find actions"
-          placeholder="Task or input=value"
-          value={q}
-          onChange={(text) => narrow({ q: text })}
-        />
-        <NativeSelect
-          aria-label="Show"
-          data={options}
-          value={filter}
-          onChange={({ target }) => narrow({ show: target.value })}
-        />
+        {listsActions && (
+          <>
+            <SearchBox
+              label="Find actions"
+              placeholder="Task or input=value"
+              value={q}
+              onChange={(text) => narrow({ q: text })}
+            />
+            <NativeSelect
+              aria-label="Show"
+              data={options}
+              value={filter}
+              onChange={({ target }) => narrow({ show: target.value })}
+            />
+          </>
+        )}
       </Group>
-      {byInput.note && (
+      {listsActions && byInput.note && (
         <Group className="dim" px="sm" pb="xs">
           {byInput.note}
         </Group>
       )}
-      {group && view !== "failures" && (
+      {group && listsActions && view !== "failures" && (
         <Group px="sm" pb="xs" wrap="nowrap" justify="space-between">
           <span className="dim truncate">Errors like {errorText(group)}</span>
           <Button size="compact-xs" flex="none" variant="default" onClick={() => update({ error: "" }, "push")}>
@@ -104,6 +118,14 @@ export function Explorer({ tree, loading }: { tree: Tree; loading: boolean }) {
       <Tabs.Panel value="graph" className="pane">
         <Suspense fallback={<Loading />}>
           <Graph tree={tree} critical={critical} matches={matches} />
+        </Suspense>
+      </Tabs.Panel>
+      <Tabs.Panel value="log" className="pane">
+        <RunLog tree={tree} loading={loading} />
+      </Tabs.Panel>
+      <Tabs.Panel value="code" className="pane">
+        <Suspense fallback={<Loading />}>
+          <Code tree={tree} />
         </Suspense>
       </Tabs.Panel>
     </Tabs>

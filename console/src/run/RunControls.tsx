@@ -5,7 +5,7 @@ import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
 import { rerunRequest } from "../launch/requests";
 import { pagePath, useGo, useNamed, useUrlState } from "../lib/location";
-import { isFailure, isTerminal } from "../lib/phases";
+import { isTerminal } from "../lib/phases";
 import { PauseButton } from "../pauses/PauseButton";
 import { runTarget } from "../pauses/pauses";
 import { Abort } from "../runs/Abort";
@@ -17,12 +17,19 @@ import { revealAction } from "./useSelected";
 
 const Launch = lazy(() => import("../launch/Launch"));
 
-export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) {
+interface Props {
+  run: RunDetailsJson;
+  tree: Tree;
+  /** The action that made the run fail, if it has. */
+  first?: string;
+}
+
+export function RunControls({ run, tree, first }: Props) {
   const runId = useNamed();
   const mayRun = useMayRun()(runId.project);
   const go = useGo();
-  const [, update] = useUrlState();
-  const failure = useMemo(() => firstFailure(tree), [tree]);
+  const [{ recover }, update] = useUrlState();
+  const failure = useMemo(() => tree.nodes.get(first ?? "") ?? firstFailure(tree), [tree, first]);
   const paused = useMemo(() => [...tree.nodes.values()].find((node) => node.action?.phase === "paused"), [tree]);
   function jump({ id }: Node) {
     update({ i: id, attempt: "", tab: "", show: "", q: "", error: "" }, "push");
@@ -34,7 +41,7 @@ export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) 
     <>
       {paused && (
         <Button color="violet" onClick={() => jump(paused)}>
-          Needs a signal
+          Jump to signal
         </Button>
       )}
       {failure && (
@@ -53,8 +60,13 @@ export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) 
           abort={(reason) => flyte.runs("abortRun", { runId, reason })}
         />
       )}
-      {mayRepeat && (isFailure(phase) || phase === "aborted") && (
-        <Dialog label="Recover" title={`Recover ${runId.name}?`}>
+      {mayRepeat && isTerminal(phase) && (failure ?? phase === "aborted") && (
+        <Dialog
+          label="Recover"
+          title={`Recover ${runId.name}?`}
+          initiallyOpen={!!recover}
+          onClose={() => recover && update({ recover: "" })}
+        >
           {(close) => <Recover run={run} close={close} />}
         </Dialog>
       )}

@@ -4,21 +4,21 @@ import { useMemo } from "react";
 import { ActionPanel } from "../action/ActionPanel";
 import { flyte } from "../api/flyte";
 import { useNamed, useUrlState } from "../lib/location";
-import { isTerminal } from "../lib/phases";
+import { isFailure, isTerminal } from "../lib/phases";
 import { RunPause } from "../pauses/PauseNotices";
 import { Page } from "../ui/layout";
 import { Loaded } from "../ui/states";
 import { Explorer } from "./Explorer";
+import { FirstFailure } from "./FirstFailure";
 import { RunControls } from "./RunControls";
 import { RunFacts } from "./RunFacts";
 import { buildTree, type Tree } from "./tree";
 import { useActions } from "./useActions";
-import { useSelected } from "./useSelected";
+import { useOutcome } from "./useOutcome";
+import { DefaultAction, ROOT_ACTION, useSelected } from "./useSelected";
 
 export function RunPage() {
   const runId = useNamed();
-  const [selected] = useSelected();
-  const [{ tab }] = useUrlState();
   const actions = useActions();
   const { data } = useQuery({
     queryKey: ["run", runId],
@@ -28,23 +28,24 @@ export function RunPage() {
   const byId = actions.data?.byId;
   const tree = useMemo(() => byId && buildTree(byId.values()), [byId]);
   const run = data?.details;
+  const failed = !!tree && isFailure(tree.root.phase);
+  const outcome = useOutcome(failed);
+  const failure = outcome.data?.failures[0];
   return (
     <Page
       title={runId.name}
       state={tree && stateOf(tree)}
-      actions={run && tree && <RunControls run={run} tree={tree} />}
+      actions={run && tree && <RunControls run={run} tree={tree} first={failure?.action} />}
     >
       <Loaded query={actions}>
         {({ more }) =>
           tree && (
-            <>
+            <DefaultAction value={failure?.action ?? ROOT_ACTION}>
               <RunPause />
-              <RunFacts run={run} root={tree.root.action} />
-              <div className="run" data-tab={tab}>
-                <Explorer tree={tree} loading={more} />
-                <ActionPanel key={selected} name={selected} />
-              </div>
-            </>
+              {failure && <FirstFailure failure={failure} tree={tree} />}
+              <RunFacts run={run} tree={tree} />
+              <Panes tree={tree} loading={more} />
+            </DefaultAction>
           )
         }
       </Loaded>
@@ -52,8 +53,19 @@ export function RunPage() {
   );
 }
 
+function Panes({ tree, loading }: { tree: Tree; loading: boolean }) {
+  const [selected] = useSelected();
+  const [{ tab }] = useUrlState();
+  return (
+    <div className="run" data-tab={tab}>
+      <Explorer tree={tree} loading={loading} />
+      <ActionPanel key={selected} name={selected} suspended={tree.nodes.get(selected)?.phase === "suspended"} />
+    </div>
+  );
+}
+
 /** As in the list of runs. */
 function stateOf({ root, nodes }: Tree) {
   const waits = !isTerminal(root.phase) && [...nodes.values()].some(({ action }) => action?.phase === "paused");
-  return waits ? "needs-a-signal" : root.phase;
+  return waits ? "paused" : (root.action?.phase ?? root.phase);
 }

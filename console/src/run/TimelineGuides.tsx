@@ -26,7 +26,7 @@ export function Axis({ from, until, children }: { from: number; until: number; c
 export function Legend() {
   return (
     <div className="timeline-legend dim">
-      {["queued", "starting", "running", "failed", "backoff", "paused", "critical-path"].map((kind) => (
+      {["queued", "starting", "running", "failed", "backoff", "paused", "suspended", "critical-path"].map((kind) => (
         <span key={kind}>
           <i data-span={kind} />
           {phaseLabel(kind)}

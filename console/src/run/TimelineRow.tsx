@@ -1,7 +1,7 @@
 import { ChevronDown, ChevronRight } from "lucide-react";
 import { memo } from "react";
 import { duration, visible } from "../lib/format";
-import { isFailure } from "../lib/phases";
+import { isFailure, phaseWords } from "../lib/phases";
 import { StateIcon } from "../ui/Status";
 import { countPhases, type Node, type Row } from "./tree";
 
@@ -30,9 +30,10 @@ interface Props extends Period {
 export function remark({ action, children }: Node): string {
   if (!action)
     return countPhases(children)
-      .map(([phase, count]) => `${count.toLocaleString()} ${phase}`)
+      .map(([phase, count]) => `${count.toLocaleString()} ${phaseWords(phase)}`)
       .join(", ");
   if (action.cached) return "cached";
+  if (action.suspended) return "suspended";
   return action.attempts > 1 ? `${action.attempts} attempts` : "";
 }
 
@@ -101,7 +102,7 @@ function Bars({ node, critical, from, until }: Period & { node: Node; critical: 
               key={index}
               data-span={failed ? "failed" : kind}
               style={place(start, end ?? until)}
-              title={`Attempt ${attempt}: ${kind} for ${duration((end ?? until) - start)}`}
+              title={`Attempt ${attempt}: ${phaseWords(kind)} for ${duration((end ?? until) - start)}`}
             />
           );
         })}

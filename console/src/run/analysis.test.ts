@@ -8,7 +8,17 @@ const DEFAULTS = { parent: "a0", group: "", number: null, phase: "succeeded", at
 function run(...calls: [id: string, start: number, end: number | null, more?: Partial<Action>][]) {
   calls.push(["a0", 0, 100, { parent: "" }]);
   const tree = buildTree(
-    calls.map(([id, start, end, more]) => ({ ...DEFAULTS, id, name: id, start, end, spans: [], ...more })),
+    calls.map(([id, start, end, more]) => ({
+      ...DEFAULTS,
+      id,
+      name: id,
+      start,
+      end,
+      spans: [],
+      logs: [],
+      suspended: false,
+      ...more,
+    })),
   );
   assert(tree);
   return tree;

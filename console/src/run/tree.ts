@@ -28,7 +28,8 @@ export function buildTree(actions: Iterable<Action>): Tree | undefined {
   const nodes = new Map<string, Node>();
   let root: Node | undefined;
   for (const action of actions) {
-    const { id, name, phase, start, end } = action;
+    const { id, name, start, end } = action;
+    const phase = action.suspended ? "suspended" : action.phase;
     const node: Node = { id, name, phase, start, end: end ?? Infinity, action, parent: undefined, children: [] };
     nodes.set(id, node);
     if (!action.parent) root = node;

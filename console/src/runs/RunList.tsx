@@ -15,12 +15,12 @@ import { Empty, Loaded } from "../ui/states";
 import { Status } from "../ui/Status";
 import { When } from "../ui/When";
 import { Abort, abortRuns } from "./Abort";
-import { RunFilters } from "./RunFilters";
+import { originFilter, RunFilters } from "./RunFilters";
 import { useRuns } from "./useRuns";
 
 const runPath = (run: Summary) => pagePath(run, "runs", run.run);
 
-const status = (run: Summary) => <Status state={run.paused ? "needs-a-signal" : run.phase} />;
+const status = (run: Summary) => <Status state={run.paused ? "paused" : run.phase} />;
 const task = (run: Summary) => run.task && <Link href={pagePath(run, "tasks", run.task)}>{run.task}</Link>;
 const scheduled = ({ scheduled, zone }: Summary) =>
   scheduled && (
@@ -34,15 +34,20 @@ const name = (run: Summary) => (
     <div>
       <Link href={runPath(run)}>{run.run}</Link>
     </div>
-    <Text size="xs" c="dimmed" maw={340} lineClamp={1} title={run.note} style={{ overflowWrap: "anywhere" }}>
-      {run.paused ? "waiting for a signal" : visible(run.note)}
+    <Text size="xs" c="dimmed" maw={300} lineClamp={1} title={run.note} style={{ overflowWrap: "anywhere" }}>
+      {visible([run.image, run.note].filter(Boolean).join(": "))}
     </Text>
+    {!!run.failed_actions && (
+      <Text size="xs" c="var(--amber)">
+        with {plural(run.failed_actions, "failed action")}
+      </Text>
+    )}
   </>
 );
 
 function wideColumns(runs: Summary[], allProjects: boolean): (Column<Summary> | false)[] {
   return [
-    ["Status", status, 140],
+    ["Status", status, runs.some(({ paused }) => paused) ? 170 : 140],
     ["Run", name],
     ["Task", task],
     runs.some((run) => run.scheduled) && ["Scheduled for", scheduled],
@@ -71,15 +76,24 @@ function phoneColumns(runs: Summary[], allProjects: boolean): Column<Summary>[] 
   );
   return [
     ["Run", run],
-    ["Status", state, runs.some(({ paused }) => paused) ? 135 : 100],
+    ["Status", state, runs.some(({ paused }) => paused) ? 120 : 100],
   ];
 }
 
 export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
   const { project } = useScope();
-  const [{ q, show, hours }] = useUrlState();
+  const [{ q, show, hours, trigger, hide = "" }] = useUrlState();
   const token = usePageToken();
-  const query = useRuns({ ...of, search: q, phase: show, hours, token, limit: PAGE_SIZE });
+  const query = useRuns({
+    ...originFilter(trigger, hide),
+    ...of,
+    search: q,
+    phase: show,
+    hours,
+    token,
+    limit: PAGE_SIZE,
+    details: "true",
+  });
   const { selected, column } = useSelection(query.data?.runs ?? []);
   const phone = useMediaQuery("(width < 48rem)", false, { getInitialValueInEffect: false });
   const columns = phone ? phoneColumns : wideColumns;
@@ -87,7 +101,7 @@ export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
   return (
     <>
       <Group gap="xs">
-        <RunFilters />
+        <RunFilters byOrigin={!of} />
         {selected.length > 0 && (
           <Abort label={label} title={`${label}?`} abort={(reason) => abortRuns(selected, reason)} />
         )}
@@ -97,8 +111,9 @@ export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
           <DataTable<Summary>
             rows={runs}
             rowKey={runPath}
+            fitsPhone
             columns={[column, ...columns(runs, !project)]}
-            empty={q || show || hours || token ? <Empty title="No runs match." /> : empty}
+            empty={q || show || hours || trigger || hide || token ? <Empty title="No runs match." /> : empty}
           />
         )}
       </Loaded>

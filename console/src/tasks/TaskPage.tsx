@@ -11,6 +11,7 @@ import { TriggerTable } from "../triggers/TriggerTable";
 import { Dialog } from "../ui/Dialog";
 import { Facts, Page, Section } from "../ui/layout";
 import { Empty, Failure } from "../ui/states";
+import { Calls } from "./Calls";
 import { DurationChart } from "./DurationChart";
 import { Interface } from "./Interface";
 
@@ -78,11 +79,9 @@ export default function TaskPage() {
           <TriggerTable triggers={triggers} />
         </Section>
       )}
+      <Calls task={name} />
       <Section title="Runs">
-        <RunList
-          of={{ task: name, version }}
-          empty={<Empty title="No run started with this task. Calls from other tasks appear in their runs." />}
-        />
+        <RunList of={{ task: name, version }} empty={<Empty title="No run started with this task." />} />
       </Section>
     </Page>
   );

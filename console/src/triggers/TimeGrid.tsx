@@ -141,7 +141,7 @@ export function TimeGrid({ grid, current, onCurrent, selected, onSelect }: Props
               {rowLabel(unit, start)}
             </span>
             {columns.map((column) => (
-              <div key={column}>
+              <div key={column} data-column={columnLabel(unit, column)}>
                 {times
                   .filter(({ due }) => columnOf(unit, due) === column)
                   .map(({ due, result }) => (

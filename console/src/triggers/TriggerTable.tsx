@@ -1,4 +1,4 @@
-import { Switch, Text } from "@mantine/core";
+import { Group, Switch, Text } from "@mantine/core";
 import { useMutation } from "@tanstack/react-query";
 import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
@@ -11,6 +11,7 @@ import { DataTable } from "../ui/DataTable";
 import { Confirm } from "../ui/Dialog";
 import { Link } from "../ui/links";
 import { Empty, Failure } from "../ui/states";
+import { StateIcon } from "../ui/Status";
 import { When } from "../ui/When";
 
 export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
@@ -58,6 +59,18 @@ export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
                   <time dateTime={at}>{scheduledTime(zone, at)}</time>
                 </div>
               )),
+          ],
+          [
+            "Last results",
+            ({ recent }) => (
+              <Group gap={3} wrap="nowrap">
+                {recent.map(({ run, phase }) => (
+                  <Link key={run} href={pagePath(scope, "runs", run)} title={run}>
+                    <StateIcon state={phase} />
+                  </Link>
+                ))}
+              </Group>
+            ),
           ],
           [
             "Last fired",

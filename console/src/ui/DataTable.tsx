@@ -12,6 +12,8 @@ interface Props<T> {
   maxHeight?: number;
   /** One short line for each row. */
   dense?: boolean;
+  /** Otherwise a phone shows each row as a block of labelled values, unless the table is dense. */
+  fitsPhone?: boolean;
 }
 
 /** A table is as wide as its longest words, unless they may break. */
@@ -20,11 +22,17 @@ function shown(content: ReactNode) {
   return /\S{40}/.test(content) ? <div className="long-words">{visible(content)}</div> : visible(content);
 }
 
-export function DataTable<T>({ rows, columns, rowKey, empty, maxHeight, dense }: Props<T>) {
+export function DataTable<T>({ rows, columns, rowKey, empty, maxHeight, dense, fitsPhone }: Props<T>) {
   if (!rows.length && empty) return empty;
   const present = columns.filter((column) => column !== false);
   return (
-    <div className="card table" data-dense={dense} tabIndex={0} style={{ maxHeight }}>
+    <div
+      className="card table"
+      data-dense={dense}
+      data-stacked={!dense && !fitsPhone}
+      tabIndex={0}
+      style={{ maxHeight }}
+    >
       <Table highlightOnHover horizontalSpacing="sm" verticalSpacing={dense ? 3 : 8}>
         <Table.Thead>
           <Table.Tr>
@@ -38,8 +46,10 @@ export function DataTable<T>({ rows, columns, rowKey, empty, maxHeight, dense }:
         <Table.Tbody>
           {rows.map((row, index) => (
             <Table.Tr key={rowKey?.(row) ?? index}>
-              {present.map(([, cell], column) => (
-                <Table.Td key={column}>{shown(cell(row))}</Table.Td>
+              {present.map(([heading, cell], column) => (
+                <Table.Td key={column} data-label={typeof heading === "string" ? visible(heading) : undefined}>
+                  {shown(cell(row))}
+                </Table.Td>
               ))}
             </Table.Tr>
           ))}

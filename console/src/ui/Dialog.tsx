@@ -17,9 +17,11 @@ export function Dialog({
   title,
   primary,
   disabled,
+  initiallyOpen,
+  onClose,
   children,
-}: Opener & { children: (close: () => void) => ReactNode }) {
-  const [opened, { open, close }] = useDisclosure();
+}: Opener & { initiallyOpen?: boolean; onClose?: () => void; children: (close: () => void) => ReactNode }) {
+  const [opened, { open, close }] = useDisclosure(initiallyOpen, { onClose });
   return (
     <>
       <Button variant={primary ? "filled" : "default"} disabled={disabled} onClick={open}>

@@ -15,7 +15,7 @@ import {
 import type { AppView } from "../api/types";
 import { phaseLabel, type Phase } from "../lib/phases";
 
-export type State = Phase | AppView["state"] | "degraded" | "needs-a-signal";
+export type State = Phase | AppView["state"] | "degraded" | "held";
 
 /** An app that serves, but has restarted or failed requests lately, must not look healthy. */
 export const appState = ({ state, warning }: AppView): State => (warning && state !== "failed" ? "degraded" : state);
@@ -28,7 +28,8 @@ const ICONS = {
   waking: LoaderCircle,
   running: CirclePlay,
   paused: CirclePause,
-  "needs-a-signal": CirclePause,
+  held: CirclePause,
+  suspended: Moon,
   succeeded: CircleCheck,
   recovered: RotateCcw,
   failed: CircleX,

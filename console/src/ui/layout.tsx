@@ -2,6 +2,7 @@ import { Group, Stack, Title } from "@mantine/core";
 import { useDocumentTitle } from "@mantine/hooks";
 import type { ReactNode } from "react";
 import { visible } from "../lib/format";
+import { phaseWords } from "../lib/phases";
 import { Status, type State } from "./Status";
 
 interface Titled {
@@ -11,7 +12,7 @@ interface Titled {
 }
 
 export function Page({ title, state, actions, children }: Titled & { state?: State }) {
-  useDocumentTitle([visible(title), state?.replaceAll("-", " "), "Wingbeat"].filter(Boolean).join(" · "));
+  useDocumentTitle([visible(title), state && phaseWords(state), "Wingbeat"].filter(Boolean).join(" · "));
   return (
     <div className="page">
       <Group gap="sm" mih={32} data-testid="heading">

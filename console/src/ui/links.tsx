@@ -1,4 +1,4 @@
-import { Anchor } from "@mantine/core";
+import { Anchor, Button } from "@mantine/core";
 import type { ComponentProps, MouseEvent, ReactNode } from "react";
 import { visible } from "../lib/format";
 import { useGo } from "../lib/location";
@@ -14,6 +14,16 @@ export function Link({ children, ...props }: ComponentProps<"a"> & { href: strin
     <Anchor {...props} onClick={follow}>
       {typeof children === "string" ? visible(children) : children}
     </Anchor>
+  );
+}
+
+/** Leads to where something is done. Screen readers also get what it is `about`, as a list has several. */
+export function LinkButton({ href, about, children }: { href: string; about: string; children: string }) {
+  const go = useGo();
+  return (
+    <Button variant="default" flex="none" aria-label={`${children} ${about}`} onClick={() => go(href)}>
+      {children}
+    </Button>
   );
 }
 

@@ -58,6 +58,15 @@ def _add(counts: dict[_Key, int], more: dict[_Key, int]) -> None:
         counts[key] = counts.get(key, 0) + count
 
 
+class Interval(msgspec.Struct, frozen=True):
+    """`start` is in seconds since 1970. `errors` are the responses with a status of 500 or more."""
+
+    start: int
+    responses: int
+    errors: int
+    latency_ms: Latency | None
+
+
 class _Revision(msgspec.Struct):
     total: Counts = msgspec.field(default_factory=Counts)
     slots: dict[int, Counts] = {}
@@ -209,6 +218,19 @@ class Recorder:
             restarts=counts.restarts,
             last_restart=known.revisions[number].last_restart if counts.restarts else None,
         )
+
+    def intervals(self, app: AppId) -> list[Interval]:
+        """The responses of all revisions in each slot of the last hour, oldest first. Empty if none are counted."""
+        if not self.counts_responses or (known := self._apps.get(app)) is None:
+            return []
+        found = []
+        for start in range(self._window_start(), int(self._clock()) + 1, SLOT_SECONDS):
+            counts = Counts()
+            for revision in known.revisions.values():
+                counts.add(revision.slots.get(start, Counts()))
+            errors = sum(count for status, count in counts.responses.items() if status >= 500)
+            found.append(Interval(start, sum(counts.responses.values()), errors, _percentiles(counts.latencies)))
+        return found
 
     def totals(self) -> list[tuple[AppId, int, Counts]]:
         """Copies, of each revision that has had an event within `EXPIRY_SECONDS`."""

@@ -117,7 +117,7 @@ def _row(run: dict[str, Any]) -> tuple[str, ...]:
     return (
         run["run"],
         run["task"],
-        "needs a signal" if run.get("paused") else words_for(run["phase"]),
+        words_for("paused" if run.get("paused") else run["phase"]),
         f"{span_words((now - created).total_seconds())} ago",
         span_words((ended - created).total_seconds()),
         short(run["note"], MAX_NOTE),

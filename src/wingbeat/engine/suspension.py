@@ -17,6 +17,7 @@ from wingbeat.engine.state import EngineState, Replay, read_state
 from wingbeat.engine.status import show_phase
 from wingbeat.plugins.protocol import Transition, Waits
 from wingbeat.resources import ActionId, ActionPhase, PluginPhase, Reason, TaskAction
+from wingbeat.resources.records import RESUMING, SUSPENDED
 
 DELAY_PER_WAIT = 0.1
 """Seconds by which each action that is still awaited delays a relaunch, so that more of them end meanwhile."""
@@ -56,7 +57,7 @@ def decide_suspend(action: TaskAction, state: EngineState, transition: Transitio
         new.not_before = now + _delay(1.0, replay)
     status.system_failures = 0
     status.plugin_phase, status.plugin_state, status.plugin_state_version = PluginPhase.RUNNING.wire_name, b"", 0
-    reason = f"suspended: waiting for {_describe(waits)}"
+    reason = f"{SUSPENDED}waiting for {_describe(waits)}"
     show_phase(status, PluginPhase.RUNNING, reason, now)
     draft.event(ActionPhase.RUNNING, reasons=(*transition.reasons, Reason(reason, now)), pod=transition.pod)
     return draft.finish(wait_reason=reason, finalize=True)
@@ -79,7 +80,7 @@ def decide_resume(action: TaskAction, state: EngineState, progress: Progress, *,
     draft.state.suspended, draft.state.not_before = None, None
     if progress.failed and state.replay is not None:
         draft.state.replay = msgspec.structs.replace(state.replay, saw_failure=True)
-    draft.event(ActionPhase.RUNNING, reasons=(Reason("resuming: the task runs again from its start", now),))
+    draft.event(ActionPhase.RUNNING, reasons=(Reason(f"{RESUMING}the task runs again from its start", now),))
     return draft.finish(wait_reason="", again=True)
 
 

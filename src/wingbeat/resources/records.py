@@ -41,6 +41,8 @@ class Rerun(enum.IntEnum):
 TRACKED = 4
 """Where a run comes from (`flyteidl2.workflow.RunSource`) that takes place outside and is only told of here."""
 
+SUSPENDED, RESUMING = "suspended: ", "resuming: "
+"""How the events of a suspension begin. The first is also its wait reason. Both are a stored format."""
 LOG_TAIL = "\nlast lines of its log:\n"
 """In the message of an error: between what happened and what the task printed last."""
 

@@ -33,7 +33,7 @@ SEARCH_BYTES = 4 << 20
 KEPT_ANSWERS = 1000
 
 _GZIP = b"\x1f\x8b"
-_BROKEN = (tarfile.TarError, EOFError, zlib.error, ValueError)
+BROKEN = (tarfile.TarError, EOFError, zlib.error, ValueError)
 
 _ANEW = f"Before you submit or deploy it again, {advice.CLEAR_CACHE()}"
 
@@ -41,11 +41,11 @@ Key = tuple[str, dt.datetime, int]
 """URI, time of the last change, size."""
 
 
-class _Enough(Exception):
+class OutOfTime(Exception):
     """The time for looking is over."""
 
 
-class _Reader:
+class TimedReader:
     """The pieces of an object as a file that is read once."""
 
     def __init__(self, pieces: Iterator[bytes], until: float) -> None:
@@ -55,7 +55,7 @@ class _Reader:
 
     def read(self, size: int) -> bytes:
         if time.monotonic() > self._until:
-            raise _Enough
+            raise OutOfTime
         result = b""
         while len(result) < size:
             if not self._piece:
@@ -115,16 +115,16 @@ def _inspect_pickle(storage: Storage, uri: str) -> str:
 def _inspect_archive(storage: Storage, uri: str) -> str:
     with reading(storage, uri) as (_, pieces):
         try:
-            reader: Any = _Reader(pieces(0, -1), time.monotonic() + INSPECT_SECONDS)
+            reader: Any = TimedReader(pieces(0, -1), time.monotonic() + INSPECT_SECONDS)
             with tarfile.open(fileobj=reader, mode="r|*") as archive:
                 for member in archive:
                     if problem := escapes(member):
                         return f"{problem}. Inspect it with: tar -tvf {shlex.quote(uri)}"
                     if member.offset > INSPECT_BYTES:
                         break
-        except _Enough:
+        except OutOfTime:
             pass
-        except _BROKEN as error:
+        except BROKEN as error:
             words = str(error).partition("\n")[0] or "it is truncated"
             return f"is not a tar archive ({words}). {_ANEW}"
     return ""
@@ -135,14 +135,14 @@ def may_contain(storage: Storage, uri: str, pattern: re.Pattern[bytes]) -> bool:
     has_source = False
     with reading(storage, uri) as (_, pieces):
         try:
-            reader: Any = _Reader(pieces(0, -1), time.monotonic() + INSPECT_SECONDS)
+            reader: Any = TimedReader(pieces(0, -1), time.monotonic() + INSPECT_SECONDS)
             with tarfile.open(fileobj=reader, mode="r|*") as archive:
                 for member in archive:
                     if member.isfile() and member.name.endswith(".py") and (file := archive.extractfile(member)):
                         if member.size > SEARCH_BYTES or pattern.search(file.read()):
                             return True
                         has_source = True
-        except (_Enough, *_BROKEN):  # Such as a pickle
+        except (OutOfTime, *BROKEN):  # Such as a pickle
             return True
     return not has_source
 

@@ -15,6 +15,7 @@ from wingbeat.apps import AppId, Share
 from wingbeat.apps.backend import ReplicaState
 from wingbeat.apps.keys import ALL
 from wingbeat.apps.overview import AppView
+from wingbeat.apps.recorder import Interval
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.service import AppServing
 from wingbeat.auth import Role, caller
@@ -51,6 +52,7 @@ class AppDetails(TypedDict):
     revisions: list[Revision]
     history: list[Sample]
     counts_requests: bool
+    intervals: list[Interval]
 
 
 class AppLogLine(LineText):
@@ -125,7 +127,10 @@ class AppMonitor:
             for each in await self._apps.revisions(view.app)
         ]
         history = list(self._sample(view.app, view.replicas, view.requests))
-        return {"view": view, "revisions": revisions, "history": history, "counts_requests": self._counts_requests}
+        intervals = self._apps.recorder.intervals(view.app) if self._apps.recorder else []
+        return AppDetails(
+            view=view, revisions=revisions, history=history, counts_requests=self._counts_requests, intervals=intervals
+        )
 
     async def log(self, query: AppQuery) -> list[AppLogLine]:
         return [

@@ -11,6 +11,7 @@ import msgspec
 from wingbeat.auth import Role, caller
 from wingbeat.database import Connection, Database, rows
 from wingbeat.resources import ActionPhase
+from wingbeat.resources.records import SUSPENDED
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_DOMAIN, LABEL_PROJECT
 from wingbeat.scheduling.budget import Amount, Budget
 from wingbeat.scheduling.claim import Serves
@@ -22,14 +23,17 @@ from wingbeat.server.console.runs import Summary, summary
 from wingbeat.stores import Store
 from wingbeat.stores.bulk import pages
 
-_STATES = {
-    "running": (ActionPhase.INITIALIZING, ActionPhase.RUNNING),
-    "waiting": (ActionPhase.QUEUED, ActionPhase.WAITING_FOR_RESOURCES),
-    "paused": (ActionPhase.PAUSED,),
+_IS_SUSPENDED = f"(instr(wait_reason, '{SUSPENDED}') = 1)"
+STATES = {
+    "running": f"phase IN ({ActionPhase.INITIALIZING:d}, {ActionPhase.RUNNING:d}) AND NOT {_IS_SUSPENDED}",
+    "waiting": f"phase IN ({ActionPhase.QUEUED:d}, {ActionPhase.WAITING_FOR_RESOURCES:d})",
+    "paused": f"phase = {ActionPhase.PAUSED:d}",
+    "suspended": f"phase = {ActionPhase.RUNNING:d} AND {_IS_SUSPENDED}",
 }
+"""The SQL conditions for unfinished actions."""
 _SCOPE = "org = ? AND project = ? AND domain = ?"
-_LIVE = ", ".join(str(int(phase)) for phases in _STATES.values() for phase in phases)
-_OF_LIVE_RUNS = f"{_SCOPE} AND run IN (SELECT run FROM actions WHERE {_SCOPE} AND parent = '' AND phase IN ({_LIVE}))"
+LIVE = f"phase IN ({', '.join(str(int(phase)) for phase in ActionPhase if not phase.terminal)})"
+_OF_LIVE_RUNS = f"{_SCOPE} AND run IN (SELECT run FROM actions WHERE {_SCOPE} AND parent = '' AND {LIVE})"
 
 
 class ActionList(TypedDict):
@@ -77,6 +81,7 @@ class Capacity(TypedDict):
     running: ActionList
     waiting: ActionList
     paused: ActionList
+    suspended: ActionList
     queues: list[Queue]
     budget: NotRequired[BudgetUse]
     quota: NotRequired[BudgetUse]
@@ -92,9 +97,9 @@ async def capacity(
     run_limits: Mapping[str, RunLimit] | None = None,
     settings: Mapping[str, QueueSettings] | None = None,
 ) -> Capacity:
-    running, waiting, paused = await db.read(lambda c: [_actions(c, query, state) for state in _STATES])
+    running, waiting, paused, suspended = await db.read(lambda c: [_actions(c, query, state) for state in STATES])
     members = await _members(store, query, queues) if queues else Counter()
-    result: Capacity = {"running": running, "waiting": waiting, "paused": paused, "queues": []}
+    result: Capacity = {"running": running, "waiting": waiting, "paused": paused, "suspended": suspended, "queues": []}
     for name, (limit, priority) in queues.items():
         runs, overlap = (run_limits or {}).get(name, RunLimit(0, "allow"))
         more = (settings or {}).get(name, NO_QUEUE)
@@ -136,7 +141,7 @@ def _holders(budget: Budget) -> list[Holder]:
 
 
 def _actions(c: Connection, query: ListQuery, state: str) -> ActionList:
-    source = f"actions WHERE {_OF_LIVE_RUNS} AND phase IN ({', '.join(str(int(phase)) for phase in _STATES[state])})"
+    source = f"actions WHERE {_OF_LIVE_RUNS} AND {STATES[state]}"
     oldest = c.query(
         f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT ?", (*query.scope * 2, query.limit)
     )

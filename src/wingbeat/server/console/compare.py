@@ -16,12 +16,13 @@ from flyteidl2.task.task_definition_pb2 import TaskSpec
 from wingbeat.control.data.cachekeys import inputs_hash
 from wingbeat.control.rpc.names import missing_run
 from wingbeat.database import Connection, Database, get_blob, get_record
-from wingbeat.resources import ROOT_ACTION, ActionRecord, ActionType, CacheStatus, RunId
+from wingbeat.resources import ROOT_ACTION, ActionPhase, ActionRecord, ActionType, CacheStatus, RunId
 from wingbeat.server.console import literals
 from wingbeat.server.console.failures import FAILED
 from wingbeat.server.console.query import CompareQuery
 from wingbeat.server.console.runs import Summary, summary
 from wingbeat.server.console.stored_values import Loader, Unreadable, load_inputs, load_outputs
+from wingbeat.server.console.task_calls import EXECUTED
 from wingbeat.storage import Storage
 
 MAX_TASKS = 200
@@ -29,7 +30,8 @@ MAX_FIELD_DEPTH = 4
 _TASKS = (
     "SELECT COALESCE(task_name, display_name), COUNT(*), "
     f"COUNT(*) FILTER (WHERE {FAILED}), COUNT(*) FILTER (WHERE cache_status = {int(CacheStatus.HIT)}), "
-    "AVG(ended_at - COALESCE(started_at, created_at)), "
+    f"COUNT(*) FILTER (WHERE phase = {int(ActionPhase.RECOVERED)}), "
+    f"AVG(ended_at - COALESCE(started_at, created_at)) FILTER (WHERE {EXECUTED}), "
     f"MIN(spec_digest) FILTER (WHERE action_type = {int(ActionType.TASK)}) "
     "FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? AND parent <> '' "
     f"GROUP BY 1 ORDER BY MIN(created_at) LIMIT {MAX_TASKS}"
@@ -51,11 +53,12 @@ class ValueDifferences(TypedDict):
 
 
 class TaskCalls(TypedDict):
-    """`mean_ms` covers the calls that have ended."""
+    """`mean_ms` covers the calls that have ended, and were neither cached nor reused by a recovery."""
 
     calls: int
     failed: int
     cached: int
+    reused: int
     mean_ms: float | None
 
 
@@ -203,7 +206,10 @@ def _tasks(c: Connection, before: RunId, after: RunId, *, known: list[Difference
 def _calls(c: Connection, run: RunId) -> tuple[dict[str, TaskCalls], dict[str, str]]:
     """By task: its calls, and the spec digest of one of them."""
     calls, specs = {}, {}
-    for name, count, failed, cached, mean, digest in c.query(_TASKS, (run.org, run.project, run.domain, run.run)):
+    for name, count, failed, cached, reused, mean, digest in c.query(
+        _TASKS, (run.org, run.project, run.domain, run.run)
+    ):
         mean_ms = None if mean is None else float(mean) / 1000
-        calls[name], specs[name] = TaskCalls(calls=count, failed=failed, cached=cached, mean_ms=mean_ms), digest or ""
+        calls[name] = TaskCalls(calls=count, failed=failed, cached=cached, reused=reused, mean_ms=mean_ms)
+        specs[name] = digest or ""
     return calls, specs

@@ -45,12 +45,12 @@ class Files:
 
     async def listing(self, query: FileQuery) -> FileList:
         """The file at `uri`, or the files below it, each with a signed URL."""
-        uri = self._authorized(query.uri)
+        uri = self.authorized(query.uri)
         found = [*await self._storage.existing(uri)] or await self._storage.list(uri)
         if not found:
             raise Missing(f"{uri} is empty, was deleted, or was never written")
         files: list[File] = []
-        for each in map(self._authorized, found[: query.limit]):
+        for each in map(self.authorized, found[: query.limit]):
             # A pipe, a broken link or a name that is not UTF-8 does not hide the other files.
             with contextlib.suppress(ObjectMissing, OutsideStorage, UnicodeError):
                 each.encode()
@@ -59,7 +59,7 @@ class Files:
         return {"files": files, "total": len(found)}
 
     async def content(self, query: FileQuery) -> Response:
-        uri = self._authorized(query.uri)
+        uri = self.authorized(query.uri)
         try:
             body = await self._storage.get(uri, limit=MAX_PREVIEW)
         except ValueError:
@@ -67,7 +67,8 @@ class Files:
         image = _IMAGES.get(uri.rpartition(".")[2].lower())
         return Response(body, f"image/{image}" if image else "application/octet-stream")
 
-    def _authorized(self, uri: str) -> str:
+    def authorized(self, uri: str) -> str:
+        """As the storage names it. Raises Denied."""
         uri = uri.removeprefix(SCHEME)
         for form in {uri, unquote(uri)}:
             caller().require(Role.VIEWER, self._locations.owner(form) or ALL_PROJECTS, f"reading {uri[:300]}")

@@ -1,27 +1,27 @@
-"""What needs attention in the projects that the caller may see: failures, late schedules and load."""
+"""What needs attention in the projects that the caller may see: signals, failures, late schedules and load."""
 
 from __future__ import annotations
 
 import datetime as dt
-from collections import Counter, defaultdict
 from typing import Any, NamedTuple, NotRequired, TypedDict
 
 from wingbeat.auth import ALL_PROJECTS, Role, caller
 from wingbeat.control.rpc.clock import now_micros
-from wingbeat.database import Connection, Database, RecordQuery, queries
+from wingbeat.database import Connection, Database, RecordQuery, queries, rows
 from wingbeat.database.times import from_micros
 from wingbeat.resources import DEFAULT_ORG, ActionPhase
 from wingbeat.scheduling.budget import Budget
-from wingbeat.server.console.capacity import BudgetUse
+from wingbeat.server.console.capacity import LIVE, STATES, ActionList, BudgetUse
 from wingbeat.server.console.failures import FAILED, ErrorGroup, by_error, newest_failures
+from wingbeat.server.console.follow_ups import follow_ups
 from wingbeat.server.console.query import OverviewQuery
+from wingbeat.server.console.runs import summary
 from wingbeat.server.console.server_status import ServerMonitor, ServerStatus
 
 INTERVALS = 24
 MAX_FAILED_RUNS = 1000
 MAX_ROWS = 20
 EXAMPLES = 3
-_LIVE = f"phase IN ({', '.join(str(int(phase)) for phase in ActionPhase if not phase.terminal)})"
 
 
 class RunName(TypedDict):
@@ -64,8 +64,13 @@ class ProjectLoad(TypedDict):
 
 
 class Overview(TypedDict):
-    """`server` is for admins of all projects. A cluster has no `budget`."""
+    """`server` is for admins of all projects. A cluster has no `budget`.
 
+    `signals` are the oldest conditions that wait, whatever the period. `grouped` counts the failed runs that were
+    grouped by error, also in groups that are not listed."""
+
+    signals: ActionList
+    grouped: int
     history: list[RunCounts]
     failures: list[FailedRuns]
     schedules: list[LateSchedule]
@@ -86,6 +91,11 @@ class _Selection(NamedTuple):
     def runs(self) -> str:
         return f"{self.scope} AND parent = '' AND created_at >= {self.since}"
 
+    @property
+    def in_live_runs(self) -> str:
+        runs = f"SELECT org, project, domain, run FROM actions WHERE {self.scope} AND parent = '' AND {LIVE}"
+        return f"(org, project, domain, run) IN ({runs})"
+
 
 async def overview(
     db: Database, budget: Budget | None, monitor: ServerMonitor | None, query: OverviewQuery
@@ -93,14 +103,19 @@ async def overview(
     visible = RecordQuery(org=DEFAULT_ORG, project=query.project, domain=query.domain, projects=caller().projects)
     period = query.hours * 3600 * 10**6
     chosen = _Selection(*queries.where(visible), now_micros() - period, period // INTERVALS)
-    result = await db.read(
-        lambda c: Overview(
+
+    def read(c: Connection) -> Overview:
+        failures = _failures(c, chosen, unrecovered=query.unrecovered)
+        return Overview(
+            signals=_signals(c, chosen),
+            grouped=sum(group["count"] for group in failures),
             history=_history(c, chosen),
-            failures=_failures(c, chosen),
+            failures=failures[:MAX_ROWS],
             schedules=_schedules(c, chosen),
             projects=_projects(c, chosen),
         )
-    )
+
+    result = await db.read(read)
     if budget is not None and caller().roles:
         result["budget"] = {"used": budget.used(), "total": budget.total()}
     if monitor is not None and caller().may(Role.ADMIN, ALL_PROJECTS):
@@ -123,12 +138,25 @@ def _history(c: Connection, chosen: _Selection) -> list[RunCounts]:
     return history
 
 
-def _failures(c: Connection, chosen: _Selection) -> list[FailedRuns]:
+def _signals(c: Connection, chosen: _Selection) -> ActionList:
+    source = f"actions WHERE {chosen.in_live_runs} AND {STATES['paused']}"
+    oldest = c.query(f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT {MAX_ROWS}", chosen.params)
+    total = c.query(f"SELECT COUNT(*) FROM {source}", chosen.params)[0][0] if len(oldest) == MAX_ROWS else len(oldest)
+    return {"total": total, "actions": [summary(rows.to_record(row)) for row in oldest]}
+
+
+def _failures(c: Connection, chosen: _Selection, *, unrecovered: bool) -> list[FailedRuns]:
+    """A recovery that has failed too takes the place of the run that it recovers."""
+    failures = list(newest_failures(c, chosen.runs, chosen.params, MAX_FAILED_RUNS))
+    if unrecovered and failures:
+        later = follow_ups(c, chosen.runs, chosen.params, newest=True)
+        handled = {earlier for earlier, follow_up in later if follow_up["phase"] != "aborted"}
+        failures = [each for each in failures if each.id.run_id not in handled]
     found: list[FailedRuns] = []
-    for group, members in by_error(newest_failures(c, chosen.runs, chosen.params, MAX_FAILED_RUNS)):
+    for group, members in by_error(failures):
         ids = [each.id for each in members[:EXAMPLES]]
         found.append({**group, "newest": [RunName(project=id.project, domain=id.domain, run=id.run) for id in ids]})
-    return found[:MAX_ROWS]
+    return found
 
 
 def _schedules(c: Connection, chosen: _Selection) -> list[LateSchedule]:
@@ -147,22 +175,15 @@ def _schedules(c: Connection, chosen: _Selection) -> list[LateSchedule]:
 
 
 def _projects(c: Connection, chosen: _Selection) -> list[ProjectLoad]:
-    def by_phase(condition: str) -> dict[str, Counter[int]]:
-        counts: dict[str, Counter[int]] = defaultdict(Counter)
-        sql = f"SELECT project, phase, COUNT(*) FROM actions WHERE {condition} GROUP BY 1, 2"
-        for project, phase, count in c.query(sql, chosen.params):
-            counts[project][phase] = count
-        return counts
+    def counts(source: str, first: str, second: str) -> dict[str, tuple[int, int]]:
+        columns = f"project, COUNT(*) FILTER (WHERE {first}), COUNT(*) FILTER (WHERE {second})"
+        found = c.query(f"SELECT {columns} FROM actions WHERE {source} GROUP BY 1", chosen.params)
+        return {project: (one, other) for project, one, other in found}
 
-    live_runs = f"SELECT org, project, domain, run FROM actions WHERE {chosen.scope} AND parent = '' AND {_LIVE}"
-    runs, actions = by_phase(chosen.runs), by_phase(f"(org, project, domain, run) IN ({live_runs}) AND {_LIVE}")
-    return [
-        ProjectLoad(
-            project=name,
-            runs=runs[name].total(),
-            failed=runs[name][ActionPhase.FAILED] + runs[name][ActionPhase.TIMED_OUT],
-            running=actions[name][ActionPhase.INITIALIZING] + actions[name][ActionPhase.RUNNING],
-            waiting=actions[name][ActionPhase.QUEUED] + actions[name][ActionPhase.WAITING_FOR_RESOURCES],
-        )
-        for name in sorted({*runs, *actions})
-    ]
+    runs = counts(chosen.runs, "TRUE", FAILED)
+    actions = counts(f"{chosen.in_live_runs} AND {LIVE}", STATES["running"], STATES["waiting"])
+    loads = []
+    for name in sorted({*runs, *actions}):
+        (total, failed), (running, waiting) = runs.get(name, (0, 0)), actions.get(name, (0, 0))
+        loads.append(ProjectLoad(project=name, runs=total, failed=failed, running=running, waiting=waiting))
+    return loads

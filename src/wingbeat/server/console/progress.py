@@ -20,13 +20,13 @@ from wingbeat.database.times import to_micros
 from wingbeat.logs import LogSource
 from wingbeat.logs.base import Page
 from wingbeat.logs.sources import read_pages
-from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionType, CacheStatus
+from wingbeat.resources import ROOT_ACTION, ActionId, CacheStatus
 from wingbeat.sdk.following.responses import ActionState
 from wingbeat.sdk.following.responses import Output as Output
 from wingbeat.server.console import words
 from wingbeat.server.console.masking import Mask, RunMasks
 from wingbeat.server.console.query import OutputQuery, ProgressQuery
-from wingbeat.server.console.timeline import attempt_states, changed_actions
+from wingbeat.server.console.timeline import attempt_states, changed_actions, logged_attempts
 
 MAX_LOGS = 200
 MAX_LINES = 4000
@@ -35,7 +35,6 @@ _COLUMNS = (
     "parent, display_name, group_name, action_type, phase, attempts, cache_status, started_at, ended_at, wait_reason, "
     "abort_reason, call_number, newest_attempt"
 )
-_STARTED = (int(ActionPhase.INITIALIZING), int(ActionPhase.RUNNING))
 _PLACE = re.compile(r"([^\x00]+):([0-9]{1,6}):([0-9]{1,18})")
 Row = Sequence[Any]
 
@@ -95,13 +94,9 @@ def _action(row: Row, states: dict[int, AttemptState], mask: Mask) -> ActionProg
         "started": started,
         "ended": ended,
         "note": words.error_text(error) if error else mask.text(aborted or waits),
-        "logs": [number for number, state in states.items() if kind == ActionType.TASK and _has_started(state)],
+        "logs": logged_attempts(kind, states),
         "warnings": [warning for number, state in states.items() for warning in _warnings(number, state, mask)],
     }
-
-
-def _has_started(state: AttemptState) -> bool:
-    return state.logs or any(phase in state.starts for phase in _STARTED)
 
 
 def _warnings(attempt: int, state: AttemptState, mask: Mask) -> Iterator[tuple[int, str]]:

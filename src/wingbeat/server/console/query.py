@@ -40,7 +40,8 @@ class JobsQuery(ListQuery, frozen=True):
 class RunsQuery(ListQuery, frozen=True):
     """`search` is part of a run, task or user name or of a run's error or note, or a label as `key=value`.
 
-    `token` is that of the previous page. Without one, `start` skips so many runs."""
+    `token` is that of the previous page. Without one, `start` skips so many runs. `details` adds the fields that
+    take longer to find."""
 
     search: str = ""
     phase: str = ""
@@ -50,6 +51,9 @@ class RunsQuery(ListQuery, frozen=True):
     hours: Annotated[int, msgspec.Meta(ge=0, le=10**6)] = 0
     start: Position | None = None
     token: str = ""
+    hide_builds: bool = False
+    hide_scheduled: bool = False
+    details: bool = False
 
 
 class ActionQuery(ProjectQuery, frozen=True, kw_only=True):
@@ -98,8 +102,17 @@ class CompareQuery(ActionQuery, frozen=True, kw_only=True):
     base: str
 
 
+class CodeQuery(ActionQuery, frozen=True):
+    """Without `file`, it is the one that failed, else one that changed, else the task's own."""
+
+    file: str = ""
+
+
 class OverviewQuery(ProjectQuery, frozen=True):
+    """With `unrecovered`, the groups of failures leave out runs that someone has recovered or rerun."""
+
     hours: Annotated[int, msgspec.Meta(ge=1, le=720)] = 24
+    unrecovered: bool = False
 
 
 class AttemptQuery(ActionQuery, frozen=True):

@@ -46,9 +46,11 @@ from wingbeat.server.console.apps import AppRequest
 from wingbeat.server.console.cache_miss import CacheMiss, explain_miss
 from wingbeat.server.console.capacity import Capacity, capacity
 from wingbeat.server.console.child_limit import child_limit
+from wingbeat.server.console.code import CodeView, CodeViewer
 from wingbeat.server.console.compare import Comparison, compare
 from wingbeat.server.console.debugger import Debugger
 from wingbeat.server.console.failures import RunFailures, run_failures
+from wingbeat.server.console.follow_ups import FollowUp, follow_ups_of
 from wingbeat.server.console.input_index import InputMatches, Summaries
 from wingbeat.server.console.jobs import Job, JobList, job_list
 from wingbeat.server.console.masking import FindSecret, RunMasks
@@ -58,12 +60,14 @@ from wingbeat.server.console.progress import Output, Progress, output, progress
 from wingbeat.server.console.recovery_plans import PlanRequest, RecoveryPlans
 from wingbeat.server.console.requirements import RequirementCheck
 from wingbeat.server.console.reuse import recovery_report, stale_hits
+from wingbeat.server.console.run_details import RunDetails
 from wingbeat.server.console.samples import UsageHistory, usage_history
 from wingbeat.server.console.schedule_grid import ScheduleGrid, schedule_grid
 from wingbeat.server.console.server_status import ServerMonitor
 from wingbeat.server.console.site import Pages
 from wingbeat.server.console.story import Holds, Story
 from wingbeat.server.console.suspension import suspension_blocker
+from wingbeat.server.console.task_calls import CalledTask, RunTotals, called_tasks
 from wingbeat.server.console.timeline import ActionPage, actions
 from wingbeat.server.console.triggers import (
     OverlapRequest,
@@ -135,6 +139,24 @@ class Console:
     @cached_property
     def code(self) -> CodeComparison:
         return CodeComparison(self.storage)
+
+    @cached_property
+    def code_viewer(self) -> CodeViewer:
+        return CodeViewer(self.records, self.storage, self.masks, self.files.authorized)
+
+    @cached_property
+    def totals(self) -> RunTotals:
+        return RunTotals(self.db)
+
+    @cached_property
+    def run_details(self) -> RunDetails:
+        return RunDetails(self.records, self.storage, self.totals)
+
+    async def run_list(self, query: q.RunsQuery) -> runs.RunPage:
+        page = await runs.runs(self.db, query)
+        if query.details:
+            await self.run_details.add_to(page["runs"])
+        return page
 
     async def session(self, query: q.NoQuery) -> Session:
         roles = {project: str(role) for project, role in caller().roles.items()}
@@ -212,7 +234,7 @@ def connect_errors(request: Request, error: Exception) -> Response:
 V1, IN = Routes[Console]("/wingbeat/v1", connect_errors), "/{project}/{domain}"
 V1.raw(GET, "/openapi.json", AUTHENTICATED, Console.openapi)
 V1.json(GET, "/session", AUTHENTICATED, q.NoQuery, Session, Console.session)
-V1.json(GET, "/runs", filtered(), q.RunsQuery, runs.RunPage, lambda c, r: runs.runs(c.db, r))
+V1.json(GET, "/runs", filtered(), q.RunsQuery, runs.RunPage, Console.run_list)
 V1.json(GET, "/overview", filtered(), q.OverviewQuery, Overview, Console.overview)
 V1.json(GET, "/jobs", filtered(), q.JobsQuery, JobList, Console.jobs)
 V1.json(GET, "/pauses", filtered(), q.NoQuery, list[Pause], lambda c, r: visible_pauses(c.db))
@@ -241,6 +263,9 @@ V1.json(GET, f"{IN}/compare", viewer(), q.CompareQuery, Comparison, lambda c, r:
 V1.json(GET, f"{IN}/cache-miss", viewer(), q.ActionQuery, CacheMiss, Console.cache_miss)
 V1.json(GET, f"{IN}/recovery", viewer(), q.ActionQuery, RecoveryReport, lambda c, r: recovery_report(c.db, r, c.masks))
 V1.json(GET, f"{IN}/stale-hits", viewer(), q.ActionQuery, StaleHits, Console.stale_hits)
+V1.json(GET, f"{IN}/code", viewer(), q.CodeQuery, CodeView, lambda c, r: c.code_viewer.view(r))
+V1.json(GET, f"{IN}/follow-ups", viewer(), q.ActionQuery, list[FollowUp], lambda c, r: follow_ups_of(c.db, r))
+V1.json(GET, f"{IN}/calls", viewer(), q.TriggersQuery, list[CalledTask], lambda c, r: called_tasks(c.db, c.totals, r))
 V1.fallback(GET, IN + "/{resource}", viewer())
 V1.fallback(GET, "/{path}", None)
 

@@ -7,7 +7,10 @@ import re
 from functools import cache, partial
 from typing import NotRequired, TypedDict
 
+from flyteidl2.workflow.run_definition_pb2 import RunSource
+
 from wingbeat.auth import caller
+from wingbeat.control.data import images
 from wingbeat.control.deployments.schedule_history import zone_name
 from wingbeat.control.deployments.time_results import scheduled_time
 from wingbeat.control.rpc.clock import now
@@ -36,7 +39,7 @@ _SEARCHED = " || ' ' || ".join(
 
 class Summary(TypedDict):
     """In the list of runs, `paused` says that one of its conditions waits for a signal, and `zone` is the trigger's, in
-    which to show `scheduled`."""
+    which to show `scheduled`. With `details`, a run that succeeded has `failed_actions`, and a build its `image`."""
 
     project: str
     domain: str
@@ -52,6 +55,8 @@ class Summary(TypedDict):
     note: str
     paused: NotRequired[bool]
     zone: NotRequired[str]
+    failed_actions: NotRequired[int]
+    image: NotRequired[str]
 
 
 class RunPage(TypedDict):
@@ -75,6 +80,9 @@ async def runs(db: Database, query: RunsQuery) -> RunPage:
         filters=_filters(query),
     )
     condition, params = queries.where(selection)
+    if query.hide_builds:
+        condition += " AND COALESCE(task_name, '') <> ?"
+        params.append(images.TASK_NAME)
     if search and not label:
         for part in search.split(": "):  # A note joins an error's code to one line of its message.
             condition += f" AND instr(lower({_SEARCHED}), lower(?)) > 0"
@@ -109,6 +117,8 @@ def _filters(query: RunsQuery) -> tuple[Filter, ...]:
             filters.append(Filter("phase", FilterFunction.EQUAL, (int(phase),)))
     if query.trigger:
         filters.append(Filter("trigger_name", FilterFunction.EQUAL, (query.trigger,)))
+    if query.hide_scheduled:
+        filters.append(Filter("run_source", FilterFunction.NOT_EQUAL, (RunSource.RUN_SOURCE_SCHEDULE_TRIGGER,)))
     if query.hours:
         filters.append(Filter("created_at", FilterFunction.GREATER_THAN, (now() - dt.timedelta(hours=query.hours),)))
     return tuple(filters)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import hashlib
+import re
 import secrets
 from dataclasses import dataclass
 from functools import cache
@@ -27,6 +28,16 @@ from wingbeat.storage import Storage
 STATIC = Path(__file__).with_name("static")
 BUNDLE = Path(__file__).parents[1] / "pages" / "bundle"
 _TYPES = {".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml"}
+_BUILT = re.compile(r"[\w.-]+-[\w-]{8}\.(js|css)")
+_RELOAD = b"""
+if (Date.now() - Number(sessionStorage.getItem("reloaded")) < 10000)
+  throw new Error("The server has another version of the console. Reload the page when its upgrade has ended.");
+sessionStorage.setItem("reloaded", Date.now());
+location.reload();
+await new Promise(() => {});
+"""
+"""Stands in for a script of another version, which a tab that was open during an upgrade asks for. Replicas may have
+different versions for a while, so it does not reload twice in a row."""
 _IMMUTABLE = "public, max-age=31536000, immutable"
 
 
@@ -115,6 +126,8 @@ def console_asset(request: Request, name: str) -> Response:
         if asset.address == path("v2", "static", name):
             return Response(asset.body, asset.content_type, cache=_IMMUTABLE)
     body, content_type = _bundle().get(name), _TYPES.get(Path(name).suffix)
+    if body is None and content_type is not None and _BUILT.fullmatch(name):
+        return Response(_RELOAD if name.endswith(".js") else b"", content_type)
     if body is None or content_type is None:
         raise Problem(404, "Page not found", "This file belongs to another version of the console; reload the page.")
     vary = (b"vary", b"accept-encoding")

@@ -175,6 +175,8 @@ def _why(action: History, counts: Mapping[ActionPhase, int], now: dt.datetime) -
     if reason := _wait_reason(action, now) or _open_warning(action):
         return reason
     live = sum(count for phase, count in counts.items() if not phase.terminal)
+    if live and live == counts.get(ActionPhase.PAUSED):
+        return "waiting for a signal" if live == 1 else f"waiting for {plural(live, 'signal')}"
     return f"waiting for {plural(live, 'child', 'children')}" if live else ""
 
 

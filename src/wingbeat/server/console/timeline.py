@@ -16,13 +16,14 @@ from wingbeat.database import Connection, Database, rows
 from wingbeat.database.projection import AttemptState, decode_attempt
 from wingbeat.database.queries import BY_CREATION
 from wingbeat.database.times import to_micros
-from wingbeat.resources import ActionPhase, CacheStatus
+from wingbeat.resources import ActionPhase, ActionType, CacheStatus
 from wingbeat.resources.event_data import Retry
+from wingbeat.resources.records import RESUMING, SUSPENDED
 from wingbeat.server.console.query import TimelineQuery
 from wingbeat.server.console.words import Phase, phase_class
 
 T = TypeVar("T")
-SpanKind = Literal["queued", "starting", "running", "backoff", "paused"]
+SpanKind = Literal["queued", "starting", "running", "backoff", "paused", "suspended"]
 Span = tuple[int, SpanKind, int, int | None]
 """Attempt, kind, start and end."""
 _KINDS: dict[int, SpanKind] = {
@@ -32,7 +33,11 @@ _KINDS: dict[int, SpanKind] = {
     ActionPhase.RUNNING: "running",
     ActionPhase.PAUSED: "paused",
 }
-_COLUMNS = "parent, display_name, group_name, phase, attempts, cache_status, ended_at, call_number, newest_attempt"
+_STARTED = (int(ActionPhase.INITIALIZING), int(ActionPhase.RUNNING))
+_COLUMNS = (
+    "parent, display_name, group_name, action_type, phase, attempts, cache_status, ended_at, call_number, wait_reason, "
+    "newest_attempt"
+)
 _SELECT = (
     "SELECT revision, created_at, name, {1} FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
     f"AND {BY_CREATION} "
@@ -43,7 +48,8 @@ _SELECT = (
 class Action(TypedDict):
     """Times are milliseconds since 1970. A span is an attempt, a kind, a start and an end.
 
-    `number` says which of its parent's calls of that task it is, from 1, if that is known."""
+    `number` says which of its parent's calls of that task it is, from 1, if that is known. `logs` are the attempts that
+    may have a log. A `suspended` action has the phase `running`, and no process."""
 
     id: str
     parent: str
@@ -56,6 +62,8 @@ class Action(TypedDict):
     start: int
     end: int | None
     spans: list[Span]
+    suspended: bool
+    logs: list[int]
 
 
 class ActionPage(TypedDict):
@@ -123,7 +131,7 @@ def attempt_states(c: Connection, key: Sequence[str], attempts: int, newest: byt
 
 
 def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> Action:
-    _, created, id, parent, name, group, phase, attempts, cache, ended, call_number, newest = row
+    _, created, id, parent, name, group, kind, phase, attempts, cache, ended, call_number, waits, newest = row
     states = attempt_states(c, (*run, id), attempts, newest)
     found = [span for number, state in states.items() for span in spans(number, state, created)]
     start, end = created // 1000, ended and max(ended, created) // 1000
@@ -139,7 +147,15 @@ def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> Action:
         "start": start,
         "end": end,
         "spans": found or [(1, _KINDS.get(phase, "running"), start, end)],
+        "suspended": not ended and waits.startswith(SUSPENDED),
+        "logs": logged_attempts(kind, states),
     }
+
+
+def logged_attempts(action_type: int, states: dict[int, AttemptState]) -> list[int]:
+    if action_type != ActionType.TASK:
+        return []
+    return [number for number, state in states.items() if state.logs or any(map(state.starts.get, _STARTED))]
 
 
 def spans(attempt: int, state: AttemptState, created: int) -> Iterator[Span]:
@@ -155,8 +171,15 @@ def spans(attempt: int, state: AttemptState, created: int) -> Iterator[Span]:
             break
     end = state.starts[state.phase] // 1000 if state.terminal else None
     found: list[Span] = []
-    for kind, start in reversed(starts.items()):
+    for kind, start in reversed([*starts.items(), *_suspensions(state)]):
         if end is None or start < end:
             found.append((attempt, kind, start, end))
             end = start
     return reversed(found)
+
+
+def _suspensions(state: AttemptState) -> Iterator[tuple[SpanKind, int]]:
+    """When the attempt was suspended and resumed."""
+    for at, text, _ in state.reasons:
+        if text.startswith((SUSPENDED, RESUMING)):
+            yield "suspended" if text.startswith(SUSPENDED) else "running", at // 1000

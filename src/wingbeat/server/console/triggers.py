@@ -25,6 +25,7 @@ from wingbeat.database.times import from_micros, optional_time
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.sdk.words import exact_span
 from wingbeat.server.console.query import TicksQuery, TriggersQuery
+from wingbeat.server.console.words import Phase, phase_class
 
 Name = Annotated[str, msgspec.Meta(pattern=r"^[^\x00]+$")]
 UPCOMING = 3
@@ -36,9 +37,20 @@ _IRREGULAR = (
     "SELECT task_name, name, outcome, SUM(ticks) FROM trigger_ticks WHERE org = ? AND project = ? AND domain = ? "
     "GROUP BY task_name, name, outcome"
 )
+_RECENT = (
+    "SELECT run, phase FROM actions WHERE org = ? AND project = ? AND domain = ? AND parent = '' AND task_name = ? "
+    "AND trigger_name = ? ORDER BY created_at DESC LIMIT 5"
+)
+
+
+class TriggeredRun(TypedDict):
+    run: str
+    phase: Phase
 
 
 class Trigger(TypedDict):
+    """`recent` has its newest runs, the newest first."""
+
     task: str
     name: str
     active: bool
@@ -51,6 +63,7 @@ class Trigger(TypedDict):
     error: str
     overlap: str
     irregular: dict[str, int]
+    recent: list[TriggeredRun]
 
 
 class TriggerHistory(TypedDict):
@@ -83,6 +96,9 @@ async def triggers(
     for task, name, outcome, count in counts:
         if (task, name) in found:
             found[task, name]["irregular"][outcome] = int(count)
+    recent = await db.read(lambda c: {key: c.query(_RECENT, (*query.scope, *key)) for key in found})
+    for key, runs in recent.items():
+        found[key]["recent"] = [TriggeredRun(run=run, phase=phase_class(phase)) for run, phase in runs]
     return list(found.values())
 
 
@@ -116,6 +132,7 @@ def _trigger(row: tuple[Any, ...], overlap_by_queue: Mapping[str, str]) -> Trigg
         "error": error,
         "overlap": overlap_policy(TriggerSpec.FromString(bytes(trigger_spec)).run_spec, overlap_by_queue),
         "irregular": {},
+        "recent": [],
     }
 
 

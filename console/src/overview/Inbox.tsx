@@ -1,0 +1,162 @@
+/** What waits for a person, each with what they can do about it. */
+import { Group, Stack } from "@mantine/core";
+import { useQuery } from "@tanstack/react-query";
+import { Condition } from "../action/Condition";
+import { flyte } from "../api/flyte";
+import { useMayRun } from "../api/session";
+import type { AppView, Overview, Scope, Summary } from "../api/types";
+import { Restart } from "../apps/Restart";
+import { useApps } from "../apps/useApps";
+import { errorText, visible } from "../lib/format";
+import { actionPath, pagePath, useScope } from "../lib/location";
+import { DataTable } from "../ui/DataTable";
+import { Section } from "../ui/layout";
+import { Link, LinkButton } from "../ui/links";
+import { Empty, Failure, Loaded } from "../ui/states";
+import { appState, Status } from "../ui/Status";
+import { When } from "../ui/When";
+
+const projectOf = ({ project, domain }: Scope) => `${project}/${domain}`;
+
+export function Inbox(overview: Overview) {
+  const { project, domain } = useScope();
+  const query = useApps(10_000);
+  const apps = (query.data ?? [])
+    .filter(({ app }) => !project || (app.project === project && app.domain === domain))
+    .filter((app) => app.state !== "stopped" && ["failed", "degraded"].includes(appState(app)));
+  const { signals, failures, schedules } = overview;
+  const empty = query.data && !(signals.total || failures.length || apps.length || schedules.length);
+  return (
+    <>
+      {empty && <Empty title="Nothing needs you: no signal waits, and no run, app or schedule is in trouble." />}
+      {signals.total > 0 && <Signals {...signals} />}
+      {failures.length > 0 && <FailedRuns {...overview} />}
+      {!query.data && <Failure error={query.error} />}
+      {apps.length > 0 && <DegradedApps apps={apps} />}
+      {schedules.length > 0 && <LateSchedules {...overview} />}
+    </>
+  );
+}
+
+function Signals({ total, actions }: Overview["signals"]) {
+  const part = total > actions.length && `The oldest ${actions.length} of ${total.toLocaleString()}`;
+  return (
+    <Section title="Waiting for a signal" actions={part && <span className="dim">{part}</span>}>
+      <div className="columns signals">
+        {actions.map((each) => (
+          <Signal key={actionPath(each, each.run, each.action)} {...each} />
+        ))}
+      </div>
+    </Section>
+  );
+}
+
+function Signal(condition: Summary) {
+  const { project, domain, run, action, created } = condition;
+  const actionId = { run: { project, domain, name: run }, name: action };
+  const query = useQuery({
+    queryKey: ["action", actionId],
+    queryFn: async () => (await flyte.runs("getActionDetails", { actionId })).details ?? {},
+    refetchInterval: false,
+  });
+  return (
+    <Loaded query={query}>
+      {(details) => (
+        <Condition action={details}>
+          <div className="dim">
+            <Link href={actionPath(condition, run, action)}>{run}</Link> in {projectOf(condition)},{" "}
+            <When at={created} />
+          </div>
+        </Condition>
+      )}
+    </Loaded>
+  );
+}
+
+function FailedRuns({ failures, grouped }: Overview) {
+  const mayRun = useMayRun();
+  const listed = failures.reduce((sum, { count }) => sum + count, 0);
+  const part = `${listed.toLocaleString()} of ${grouped.toLocaleString()} failed runs`;
+  return (
+    <Section title="Failed, and not recovered" actions={listed < grouped && <span className="dim">{part}</span>}>
+      <DataTable
+        rows={failures}
+        columns={[
+          ["Error", errorText],
+          ["Tasks", ({ tasks }) => tasks.join(", ")],
+          ["Runs", ({ count }) => count.toLocaleString(), 70],
+          [
+            "Newest",
+            ({ newest }) => (
+              <Stack gap={4}>
+                {newest.map((each, index) => (
+                  <Group key={index} gap="xs" justify="space-between" wrap="nowrap">
+                    <Link href={pagePath(each, "runs", each.run)}>{each.run}</Link>
+                    {mayRun(each.project) && (
+                      <LinkButton href={`${pagePath(each, "runs", each.run)}?recover=1`} about={each.run}>
+                        Recover
+                      </LinkButton>
+                    )}
+                  </Group>
+                ))}
+              </Stack>
+            ),
+            280,
+          ],
+        ]}
+      />
+    </Section>
+  );
+}
+
+function DegradedApps({ apps }: { apps: AppView[] }) {
+  const mayRun = useMayRun();
+  const path = ({ app }: AppView) => pagePath(app, "apps", app.name);
+  return (
+    <Section title="Degraded apps">
+      <DataTable
+        rows={apps}
+        rowKey={path}
+        columns={[
+          ["App", (each) => <Link href={path(each)}>{each.app.name}</Link>],
+          ["Status", (each) => <Status state={appState(each)} />, 110],
+          [
+            "Problem",
+            ({ state, message, warning }) =>
+              state === "failed" ? (message.split("\n")[0] ?? "") : visible(`${warning} in the last hour`),
+          ],
+          ["Project", ({ app }) => projectOf(app)],
+          ["Actions", (each) => mayRun(each.app.project) && <Restart app={each} />, 110],
+        ]}
+      />
+    </Section>
+  );
+}
+
+function LateSchedules({ schedules }: Overview) {
+  const mayRun = useMayRun();
+  const path = (each: Overview["schedules"][number]) => pagePath(each, "triggers", each.task, each.name);
+  return (
+    <Section title="Late schedules">
+      <DataTable
+        rows={schedules}
+        columns={[
+          ["Trigger", (each) => <Link href={path(each)}>{each.name}</Link>],
+          ["Task", ({ task }) => task],
+          ["Project", projectOf],
+          ["Ticks", ({ ticks, outcome }) => `${ticks.toLocaleString()} ${outcome}`],
+          ["Last due", ({ last }) => <When at={last} />],
+          [
+            "Actions",
+            (each) => (
+              <LinkButton href={path(each)} about={each.name}>
+                {mayRun(each.project) && each.outcome !== "late" ? "Backfill" : "Inspect"}
+              </LinkButton>
+            ),
+            110,
+          ],
+        ]}
+      />
+    </Section>
+  );
+}
