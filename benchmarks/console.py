@@ -1,6 +1,7 @@
 """The web console in Chromium: a very large run and a very large log, each beside a small one.
 
-They have 50,000 actions and 60 MB, beside 10 actions and 0.2 MB. It also counts the bytes of the first view.
+They have 50,000 actions and 60 MB, beside 10 actions and 0.2 MB. It also counts the bytes of the first view, and times
+the merged log of 10,000 actions with five lines each beside the timeline of that run.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import time
 from collections import defaultdict
 from functools import partial
 
-from playwright.sync_api import Page, sync_playwright
+from playwright.sync_api import Browser, Page, sync_playwright
 
 from benchmarks.serving import Server, folder
 from benchmarks.table import Row, percentile
@@ -23,9 +24,11 @@ from wingbeat.resources import ActionEvent, ActionPhase, ActionRecord, RunId
 
 RUNS = {"large": (50_000, 600_000), "small": (10, 2_000)}
 """Actions, and log lines of 100 bytes."""
+MERGED_ACTIONS = 10_000
 START = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 PHASES = (ActionPhase.QUEUED, ActionPhase.INITIALIZING, ActionPhase.RUNNING, ActionPhase.SUCCEEDED)
 FLAGS = ["--disable-gpu", "--disable-quic", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+CONTEXT = {"viewport": {"width": 1440, "height": 900}, "locale": "en-US"}
 SHOWN = """async ([selector, text]) => {
   while (!document.querySelector(selector)?.textContent.includes(text)) await new Promise(requestAnimationFrame);
   return performance.now();
@@ -59,7 +62,23 @@ async def _fill(server: Server) -> None:
         await db.write(partial(_insert, f"{name}-log", 1))
         log = server.data / f"logs/local/default/development/{name}-log/a0/1.log"
         write_output(log, ((START, f"line {number}.".ljust(99, "x")) for number in range(lines)))
+    await db.write(partial(_insert, "merged", MERGED_ACTIONS))
+    for number in range(1, MERGED_ACTIONS):
+        log = server.data / f"logs/local/default/development/merged/{number:025}/1.log"
+        write_output(log, ((START + dt.timedelta(seconds=number + 2), f"call {number}, line {n}.") for n in range(5)))
     await db.close()
+
+
+def _visit_merged(browser: Browser, url: str) -> dict[str, float]:
+    seen = {}
+    with browser.new_context(**CONTEXT) as context:
+        (page := context.new_page()).goto(url, wait_until="commit")
+        seen["timeline"] = page.evaluate(SHOWN, ["#row-5", "step"])
+    with browser.new_context(**CONTEXT) as context:
+        (page := context.new_page()).goto(f"{url}?view=log", wait_until="commit")
+        seen["first"] = page.evaluate(SHOWN, ["[role=log]", "call 5, line 4."])
+        seen["all"] = page.evaluate(SHOWN, ["#explorer", f"{5 * (MERGED_ACTIONS - 1):,} lines"])
+    return seen
 
 
 def _visit(page: Page, url: str, actions: int, lines: int) -> dict[str, float]:
@@ -93,10 +112,13 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
             browser = playwright.chromium.launch(executable_path=chromium, args=FLAGS)
             runs = f"http://127.0.0.1:{server.port}/v2/domain/development/project/default/runs"
             for turn, name in enumerate(["small", *[*RUNS] * (1 if quick else 5)]):
-                with browser.new_context(viewport={"width": 1440, "height": 900}, locale="en-US") as context:
+                with browser.new_context(**CONTEXT) as context:
                     seen = _visit(context.new_page(), f"{runs}/{name}", *RUNS[name])
                 for key in seen if turn else ():  # The first visit warms up the browser.
                     results[name, key].append(seen[key])
+            for _ in range(1 if quick else 5):
+                for key, value in _visit_merged(browser, f"{runs}/merged").items():
+                    results["merged", key].append(value)
     rows = [
         Row(what, "ms", results["large", key], results["small", key], baseline, target)
         for key, what, baseline, target in (
@@ -108,6 +130,11 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
             ("search", "  search of the whole log", "0.2 MB", ""),
         )
     ]
+    for key, what, target in (
+        ("first", "a run's log, 10,000 actions, first screen", "<= 1.5"),
+        ("all", "  all read", ""),
+    ):
+        rows.append(Row(what, "ms", results["merged", key], results["merged", "timeline"], "its timeline", target))
     rows.append(Row("first view of a run, transferred", "kB", results["small", "bytes"], [400], "the limit", "<= 1"))
     return rows, [
         "Finished runs are written directly to the database. First rows are timed with an empty browser cache.",

@@ -12,24 +12,29 @@ from tests.pages.browser import find
 from wingbeat.database.times import to_micros
 from wingbeat.resources import ActionPhase
 
+from .billing import billing_server
 from .conftest import FLAGS, LAB, PROGRAMS, PROJECT, Shop, watched_page
 
 FOLDER = Path(__file__).parents[2] / "docs" / "images"
 WIDTH = 1360
 PICTURES = {  # The path, what to click, a text that shows that the view has loaded, and the height.
     "run": (f"{PROJECT}/runs/weekly-forecast?tab=data", "shard=5", "o0", 700),
-    "overview": ("/v2/overview?hours=1", "Measure storage and CPU time", "Stored, all domains", 760),
     "compare": (f"{LAB}/runs/sweep-deep/compare", "Outputs", "lab.fit", 735),
+}
+BILLING_PICTURES = {
+    "overview": ("/v2/overview?hours=1", "Load now", "Refund 45 euros?", 780),
+    "code": (f"{PROJECT}/runs/april", "rates.py, line 8", "failed here", 600),
 }
 
 
 def save(page: Page, name: str) -> None:
-    path, click, text, height = PICTURES[name]
+    path, click, text, height = (PICTURES | BILLING_PICTURES)[name]
     page.set_viewport_size({"width": WIDTH, "height": height})
     page.goto(path)
     page.get_by_text(click, exact=True).click()
     expect(page.get_by_text(text).last).to_be_visible()
     expect(page.locator("[aria-busy]")).to_have_count(0)
+    page.evaluate("scrollTo(0, 0)")
     page.mouse.move(0, 0)
     page.screenshot(path=FOLDER / f"console-{name}.png", animations="disabled")
 
@@ -79,6 +84,9 @@ def main() -> None:
                 save_schedule(page)
         finally:
             server.stop()
+        with billing_server(Path(home, "billing")) as server, watched_page(chromium, server.url) as page:
+            for name in BILLING_PICTURES:
+                save(page, name)
 
 
 if __name__ == "__main__":

@@ -160,7 +160,7 @@ async def test_the_openapi_document_describes_the_mounted_routes(served):
     assert {each["name"] for each in log["parameters"] if each["required"]} == {"project", "domain", "run"}
     await made.success(served.make)
     schemas, (run,) = document["components"]["schemas"], (await get(served, "runs"))["runs"]
-    assert run.keys() | {"zone"} == schemas["Summary"]["properties"].keys()  # Only scheduled runs have it.
+    assert run.keys() | {"zone", "failed_actions", "image"} == schemas["Summary"]["properties"].keys()  # Optional
 
 
 async def test_a_log_that_cannot_seek_has_pages_too(served):

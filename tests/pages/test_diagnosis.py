@@ -4,6 +4,7 @@ import datetime as dt
 from types import SimpleNamespace
 
 import pytest
+from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec
 from flyteidl2.task.run_pb2 import RunSpec
@@ -208,6 +209,7 @@ async def test_the_overview_counts_its_period_and_the_callers_projects(served):
     assert seen["projects"] == [{"project": "shop", "runs": 2, "failed": 2, "running": 1, "waiting": 1}]
     with acting_as(Principal("guest", {"other": Role.ADMIN})):
         hidden = await overview(served.db, None, None, OverviewQuery())
+    assert hidden.pop("signals") == {"total": 0, "actions": []}
     assert not any(each["failed"] for each in hidden.pop("history")) and not any(hidden.values())
 
 
@@ -254,3 +256,44 @@ async def test_reserved_disk_space_does_not_count_as_used(tmp_path, monkeypatch)
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(total=250, used=20, free=70))
     status = await server_status.ServerMonitor(tmp_path, {}, {}).status()
     assert (status["disk_total"] - status["disk_free"], status["disk_free"]) == (20, 70)
+
+
+async def test_a_failure_leaves_the_overview_when_someone_follows_it_up(served):
+    async def run(name, phase, relation=0, earlier=""):
+        spec = RunSpec(relation={"relation_type": relation, "related_to": {"name": earlier}})
+        root = await served.make.root(name, run_spec=spec.SerializeToString(), at=next(seconds))
+        await served.make.go(root, phase, error=ErrorInfo(name, name) if phase is P.FAILED else None, final=True)
+
+    seconds, recover = iter(range(99)), RelationType.RELATION_TYPE_RECOVER
+    for name in ("left", "fixed", "repeated", "retried", "abandoned"):
+        await run(name, P.FAILED)
+    await run("fix", P.SUCCEEDED, recover, "fixed")
+    await run("repetition", P.RUNNING, RelationType.RELATION_TYPE_RERUN, "repeated")
+    await run("retry", P.FAILED, recover, "retried")
+    await run("stopped", P.ABORTED, recover, "abandoned")
+    for query, listed in ({"unrecovered": "true"}, 3), ({}, 6):
+        found = (await served.http.get("/wingbeat/v1/overview", params=query)).json()
+        assert {each["code"] for each in found["failures"]} >= {"left", "retry", "abandoned"}
+        assert found["grouped"] == len(found["failures"]) == listed
+    later = await served.http.get("/wingbeat/v1/shop/development/follow-ups?run=fixed")
+    assert later.json() == [{"run": "fix", "phase": "succeeded", "recovers": True}]
+
+
+async def test_calls_count_children_and_time_only_those_that_ran(served):
+    make = served.make
+    root = await make.root("r")
+    for name, phase, took, cache in (
+        ("a", P.SUCCEEDED, 2.02, 0),
+        ("b", P.FAILED, 4.02, 0),
+        ("c", P.RECOVERED, 0.1, 0),
+        ("d", P.SUCCEEDED, 0.1, CacheStatus.HIT),
+        ("e", P.RUNNING, 0, 0),
+    ):
+        child = await make.action(root.run_id, name, parent="a0", name="shard")
+        await make.go(child, phase, took=took, cache_status=CacheStatus(cache), final=True)
+    await make.go(root, P.SUCCEEDED, final=True)
+    (task,) = (await served.http.get("/wingbeat/v1/shop/development/calls")).json()
+    assert (task["task"], task["calls"], task["failed"], task["executed"]) == ("env.shard", 5, 1, 2)
+    assert (task["mean_ms"], task["runs"][0]["unfinished"]) == (pytest.approx(3000, abs=25), 1)
+    (run,) = (await served.http.get("/wingbeat/v1/runs?details=true&hide_builds=true")).json()["runs"]
+    assert run["failed_actions"] == 1
