@@ -11,6 +11,7 @@ from benchmarks.engine import Noop, action_of
 from benchmarks.table import Row
 from wingbeat.engine import read_state
 from wingbeat.engine.admission import Admission, Backend
+from wingbeat.plugins.state import Current
 from wingbeat.resources import ActionId, RunId, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
 from wingbeat.scheduling.budget import Capacity, Queue
@@ -29,10 +30,11 @@ async def cost(count: int, queue_of: Callable[[int], str]) -> float:
     requeued: deque[ActionId] = deque()
     admission = Admission(Backend(capacity=Capacity(queues=QUEUES)), RUN_LIMITS, actions.get, requeued.append)
     admission.start()
+    plugin = Current(Noop())  # as the registry gives it to the engine
 
     def admitted(action: TaskAction) -> bool:
         state = read_state(action)
-        return not (admission.hold_reason(action, state) or admission.acquire(action, state, Noop()))
+        return not (admission.hold_reason(action, state) or admission.acquire(action, state, plugin))
 
     begin = time.thread_time()
     for action in actions.values():
