@@ -22,7 +22,7 @@ PICTURES = {  # The path, what to click, a text that shows that the view has loa
     "compare": (f"{LAB}/runs/sweep-deep/compare", "Outputs", "lab.fit", 735),
 }
 BILLING_PICTURES = {
-    "overview": ("/v2/overview?hours=1", "Load now", "Refund 45 euros?", 780),
+    "overview": ("/v2/overview?hours=1", "Load now", "Refund 45 euros?", 690),
     "code": (f"{PROJECT}/runs/april", "rates.py, line 8", "failed here", 600),
 }
 
