@@ -205,6 +205,7 @@ _NAME_MOVES = (
     ("server.local.app", "server.runtime", "spare_cycle_collector"),
     ("server.web.asgi", "server.web.application", "Admit Application Dispatch MAX_BODY_BYTES ServiceApp"),
     ("server.web.asgi", "server.web.application", "admit_everyone"),
+    ("server.local.confinement", "_legacy.confinement", "confine"),
     ("server.web.markup", "_legacy.pages", "outside_link"),
     ("server.web.responses", "_legacy.pages", "json_answer"),
     ("server.web.responses", "_legacy.site", "Answer MAX_NAME Problem page_answer read_request text_answer"),
@@ -282,6 +283,7 @@ _MEMBERS = {
     "plugins.reusable.warm": "warm",
     "scheduling.claim": "claim",
     "scheduling.slots": "slots",
+    "server.access.service": "access",
 }
 MEMBERS = {f"wingbeat.{key}": f"wingbeat._legacy.members.{value}" for key, value in _MEMBERS.items()}
 

@@ -79,6 +79,7 @@ class LocalMachine:
         sandboxes: Sandboxes | None = None,
         preload_untested: bool = False,
         awaits: Callable[[Claim, Claim], bool] | None = None,
+        confinement: Confinement | None = None,
     ) -> None:
         """`state_dir` holds a folder for each launch. `runtime_dir` holds the sockets, so its path must be short.
         `marker` is the id of the data folder: processes carry it, so that two folders never touch each other's.
@@ -89,8 +90,7 @@ class LocalMachine:
         `zygote_idle` seconds too, except that of `interpreter`. `pass_env` names more of the server's variables to
         pass to launches. For `auto_preload`, see pool/preloading.py. With `sandboxes`, every launch runs in one.
         `awaits` is for the `Budget`."""
-        self.confinement: Confinement | None = None
-        """Set before `start`."""
+        self.confinement = confinement
         self._state_dir = state_dir
         self._marker = marker
         self._kept_work = kept_work

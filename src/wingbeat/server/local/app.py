@@ -51,7 +51,7 @@ from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.local.apps import app_serving, ingress, resolves
 from wingbeat.server.local.caches import Caches
-from wingbeat.server.local.confinement import confine
+from wingbeat.server.local.confinement import confinement_of, credential_check
 from wingbeat.server.local.folder import RESTORED_RECIPES, DataFolder, FolderError
 from wingbeat.server.local.home import folder_home, slurm_place
 from wingbeat.server.local.image_access import build_access, confined_containers
@@ -141,9 +141,10 @@ class Server(Assembly):
             interpreter=str(settings.python),
             sandboxes=sandboxes(settings, self.folder, self._host_ports) if settings.isolation == "sandbox" else None,
             awaits=self._awaits,
+            confinement=confinement_of(self.access.workloads, settings, self.folder) if self.access else None,
         )
         if self.access:
-            confine(self.machine, self.access.workloads, settings, self.folder)
+            self.access.workloads.checks["process"] = credential_check(self.machine)
             self.access.workloads.checks["run"] = partial(run_is_active, self.database)  # for the jobs of plugins
         self.budget = self.machine.budget
         await self.machine.start()

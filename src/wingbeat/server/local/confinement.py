@@ -10,7 +10,7 @@ from pathlib import Path
 
 from wingbeat.auth.workloads import IsRunning, Workloads
 from wingbeat.execution.credentials import Workload
-from wingbeat.machine import LaunchSpec, LocalMachine, Machine, ProcessState
+from wingbeat.machine import LaunchSpec, Machine, ProcessState
 from wingbeat.machine.launch.confinement import Confinement
 from wingbeat.machine.system import mount_namespace
 from wingbeat.server.config.settings import Settings
@@ -68,21 +68,19 @@ def credential_check(*machines: Machine) -> IsRunning:
     return is_running
 
 
-def confine(machine: LocalMachine, workloads: Workloads, settings: Settings, folder: DataFolder) -> None:
+def confinement_of(workloads: Workloads, settings: Settings, folder: DataFolder) -> Confinement:
     def credential(spec: LaunchSpec) -> str:
         name = spec.token if spec.shared else spec.action.run
         return Workload("process", *spec.owner, name, launch=spec.token).token(workloads.key)
 
-    workloads.checks["process"] = credential_check(machine)
     if settings.isolation == "sandbox" or sandbox_problem():
-        machine.confinement = Confinement(credential)
-        return
+        return Confinement(credential)
     images = settings.images_folder
     if not settings.slurm_folder:  # Otherwise `prepare_site` creates both, or says why it cannot.
         images.mkdir(mode=0o700, exist_ok=True)
     needed = (images, settings.slurm_folder, settings.storage_folder, settings.python.parent.parent)
     visible = [path for path in needed if path and folder.path in path.parents]
-    machine.confinement = Confinement(
+    return Confinement(
         credential,
         hidden=tuple(str(path.resolve()) for path in private_files(settings)),
         visible=tuple(map(str, visible)),
