@@ -42,7 +42,7 @@ def test_a_search_that_is_still_pending_does_not_undo_a_change_of_view(page):
     page.clock.install()
     page.goto(f"{LAB}/runs/sweep-deep")
     failures = page.get_by_role("tab", name="Failures")
-    expect(failures).to_be_visible()
+    expect(region(page, "First failure")).to_contain_text("lab.py, line")  # It moves the tabs when it appears.
     page.clock.pause_at(page.evaluate("Date.now()") / 1000 + 60)
     page.get_by_label("Find actions").fill("fit")
     failures.click()

@@ -8,6 +8,7 @@ import pytest
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.plugins import PluginRegistry, Transition
+from wingbeat.plugins.process.plugin import ProcessPlugin
 from wingbeat.plugins.state import Current
 from wingbeat.plugins.testing import drive, make_context
 from wingbeat.resources import PluginPhase
@@ -138,3 +139,13 @@ async def test_a_failing_migration_fails_its_attempt_and_not_the_start_of_the_en
     assert plugin.capacities(context) == ()
     with pytest.raises(KeyError, match="file"):
         await plugin.handle(context)
+
+
+async def test_a_subclass_of_the_process_plugin_writes_its_own_version(tmp_path):
+    class Second(ProcessPlugin):
+        state_version = 2
+
+    storage = FolderStorage(tmp_path)
+    context = await make_context(storage, TaskTemplate(type="python", container={"args": ["a0"]}))
+    plugin = Second(mock.Mock(), storage, mock.Mock(), mock.Mock())
+    assert (await plugin.handle(context)).state["v"] == 2

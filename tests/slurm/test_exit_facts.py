@@ -11,6 +11,8 @@ from wingbeat.slurm.jobs import End, JobState, Phase, Record
 EXAMPLES = {
     str: "text",
     bool: True,
+    int: 7,
+    float: 1.5,
     int | None: 7,
     Cause: Cause.PREEMPTED,
     ErrorInfo | None: ErrorInfo("message", "Code"),

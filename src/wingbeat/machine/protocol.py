@@ -65,7 +65,22 @@ class Cause(enum.StrEnum):
     SERVER_STOPPED = "server stopped"
 
 
-class ExitFacts(msgspec.Struct, frozen=True, kw_only=True):
+class Measurements(msgspec.Struct, frozen=True, kw_only=True):
+    """What the zygote measures when a process has ended, in `ChildMonitor.reaped`, under the same names.
+
+    A field that is added here reaches `ProcessStatus`, also from a sandbox and a Slurm job. Its default stands for
+    "not measured", as in a pod."""
+
+    max_rss: int = 0
+    """Bytes."""
+    cpu_seconds: float = 0.0
+
+    def measurements(self) -> dict[str, Any]:
+        """The fields of this base class, as keyword arguments for another subclass."""
+        return {name: getattr(self, name) for name in Measurements.__struct_fields__}
+
+
+class ExitFacts(Measurements, frozen=True, kw_only=True):
     """How a process, pod or job ended, in the terms that every back end shares.
 
     It is the base of a Slurm job's stored `End`, of `ProcessStatus`, and of the attempt contract's `Exit`. Each is made
@@ -237,9 +252,6 @@ class ProcessStatus(ExitFacts, frozen=True, kw_only=True, omit_defaults=True):
     exit_code: int | None = None
     killed: str = ""
     """Why *we* ended it (`abort`, `timeout`, ...); empty when we did not."""
-    max_rss: int = 0
-    """Bytes."""
-    cpu_seconds: float = 0.0
     sandboxed: bool = False
     warnings: tuple[str, ...] = ()
     """For its events, oldest first."""

@@ -27,8 +27,6 @@ class End(ExitFacts, frozen=True, kw_only=True, omit_defaults=True):
 
     ended_at: float
     code: int | None = None
-    max_rss: int = 0
-    cpu_seconds: float = 0.0
     terminated: bool = False
     """The supervisor got SIGTERM."""
     lost_nodes: tuple[str, ...] = ()
@@ -191,8 +189,6 @@ class JobState(msgspec.Struct, frozen=True, kw_only=True):
                 ended_at=_time(end.ended_at),
                 exit_code=end.code,
                 killed=end.killed,
-                max_rss=end.max_rss,
-                cpu_seconds=end.cpu_seconds,
                 refused=end.refused,
                 **end.exit_facts(),
             )

@@ -19,7 +19,7 @@ from typing import TypeVar
 
 import msgspec
 
-from wingbeat.machine.protocol import LaunchSpec
+from wingbeat.machine.protocol import LaunchSpec, Measurements
 from wingbeat.machine.system.processes import boot_id
 from wingbeat.machine.system.scratch import remove_tree
 
@@ -44,15 +44,13 @@ class Claim(msgspec.Struct, kw_only=True):
     at: float
 
 
-class Exit(msgspec.Struct, kw_only=True):
+class Exit(Measurements, frozen=False, kw_only=True):  # type: ignore[misc]  # msgspec allows that.
     pid: int
     start: int
     code: int | None = None
     signal: int | None = None
     started_at: float
     ended_at: float
-    max_rss: int = 0
-    cpu_seconds: float = 0.0
     strays: bool = True
     free: int | None = None
     """Bytes on the disk of the data folder at that moment."""

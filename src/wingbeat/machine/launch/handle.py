@@ -68,13 +68,12 @@ class Handle(msgspec.Struct):
             error=_killed_below(self.spec.memory_limit) if below_limit else None,
             killed=launch.killed,
             disk_full=launch.disk_full,
-            max_rss=ended.max_rss if ended else 0,
-            cpu_seconds=ended.cpu_seconds if ended else 0.0,
             sandboxed=self.zygote is not None and bool(self.zygote.hello.get("scope")),
             warnings=self.warnings,
             cause=cause,
             detail=detail,
             error_code=code,
+            **(ended.measurements() if ended else {}),
         )
 
 

@@ -25,7 +25,7 @@ SETUP_FAILED = 70
 
 def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoReturn:
     """`nested` are the template's mounts below `layout.OWN`. `no_fork` says why its SDK cannot be used, if so."""
-    status, max_rss, cpu, full = SETUP_FAILED << 8, 0, 0.0, False
+    status, usage, full = SETUP_FAILED << 8, resource.struct_rusage([0] * 16), False
     try:
         request, (output, ready, *descriptors) = shim.receive()
         for stream in (1, 2):
@@ -49,7 +49,6 @@ def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoR
             shim.socket.close()
             exit_after(lambda: _run_main(runtime, request, start, ready))
         status, usage = _supervise(main, shim, ready, start.watch_threads)
-        max_rss, cpu = usage.ru_maxrss, usage.ru_utime + usage.ru_stime
         full = any(os.statvfs(path).f_bfree == 0 for path in layout.IN_MEMORY if request["memory_limit"])
     except EOFError:
         os._exit(0)
@@ -62,7 +61,7 @@ def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoR
             os.wait()
     with contextlib.suppress(OSError):
         os.closerange(1, 3)
-        shim.send({"status": status, "max_rss": max_rss, "cpu": cpu, "memory_full": full})
+        shim.send({"status": status, "usage": list(usage), "memory_full": full})
     os._exit(0)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import resource
 import select
 import signal
 import socket
@@ -48,7 +49,8 @@ def run(request: dict[str, Any], template: socket.socket, router: Router, ready:
         with contextlib.suppress(OSError):
             os.mknod(os.path.join(request["folder"], layout.MEMORY_FULL))
     relay.flush()
-    report(status=int(ended["status"]) & 0xFFFF, max_rss=int(ended["max_rss"]), cpu=float(ended["cpu"]))
+    usage = resource.struct_rusage([*map(float, ended["usage"][:2]), *map(int, ended["usage"][2:])])
+    report(status=int(ended["status"]) & 0xFFFF, usage=list(usage))
     return 0
 
 

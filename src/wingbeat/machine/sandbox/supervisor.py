@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import resource
 import selectors
 import signal
 import socket
 import sys
 import traceback
 from collections.abc import Callable
-from types import SimpleNamespace
 from typing import Any, NoReturn
 
 from ..forkserver.child import Environment, claim, close_descriptors, detach, exit_after
@@ -133,7 +133,7 @@ class SandboxZygote(Supervisor):
         del self._addresses[child.token]
         if result := self._results.get(child.token):
             status = result["status"]
-            usage = SimpleNamespace(ru_maxrss=result["max_rss"], ru_utime=result["cpu"], ru_stime=0.0)
+            usage = resource.struct_rusage(result["usage"])
         super().reaped(child, status, usage)
         self._results.pop(child.token, None)
 

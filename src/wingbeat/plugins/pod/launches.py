@@ -366,7 +366,7 @@ class KubernetesPlugin(BasePlugin, abc.ABC, Generic[T]):
         return system_failure("NameTaken", message)
 
     def _state(self, found: T) -> dict[str, Any]:
-        return {"v": STATE_VERSION, self.kind: found.metadata.name, "uid": found.metadata.uid}
+        return {"v": self.state_version, self.kind: found.metadata.name, "uid": found.metadata.uid}
 
     # -- the end -----------------------------------------------------------------------------------------------------
 

@@ -70,7 +70,7 @@ class ProcessPlugin(BasePlugin):
             return Transition(
                 phase=PluginPhase.QUEUED,
                 reason="accepted",
-                state={"v": STATE_VERSION, "token": launch_token(context), "boot": boot_id()}
+                state={"v": self.state_version, "token": launch_token(context), "boot": boot_id()}
                 | ({"editor": port} if port else {}),
                 again=True,
                 reasons=unknown + differences(context, frameworks=bool(self.fallback_types), allocated=allocated),

@@ -95,7 +95,7 @@ class ReusablePlugin(BasePlugin):
         return Transition(
             phase=PluginPhase.WAITING_FOR_RESOURCES,
             reason=problem or no_cpus or reason,
-            state={"v": STATE_VERSION, "token": token},
+            state={"v": self.state_version, "token": token},
             check_after=BUILD_RECHECK_SECONDS,
         )
 
@@ -107,12 +107,11 @@ class ReusablePlugin(BasePlugin):
         state = {**state, "warnings": len(warnings)}
         return msgspec.structs.replace(transition, state=state, reasons=new + transition.reasons)
 
-    @staticmethod
-    def _intent(token: str, replica: str) -> Transition:
+    def _intent(self, token: str, replica: str) -> Transition:
         return Transition(
             phase=PluginPhase.QUEUED,
             reason="accepted",
-            state={"v": STATE_VERSION, "token": token, "replica": replica},
+            state={"v": self.state_version, "token": token, "replica": replica},
             again=True,
         )
 
