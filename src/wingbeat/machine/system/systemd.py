@@ -99,10 +99,8 @@ def can_leave(unit: Unit) -> bool:
     if not Path(f"/run/user/{unit.user}/bus").exists():
         return False
     if unit.session:
-        return (
-            systemctl.output("loginctl", "show-session", unit.session, "-p", "Class", "--value")
-            in _SESSIONS_WITH_MANAGER
-        )
+        session_class = systemctl.output("loginctl", "show-session", unit.session, "-p", "Class", "--value")
+        return session_class in _SESSIONS_WITH_MANAGER
     return True
 
 
