@@ -120,6 +120,8 @@ def test_a_suspended_task_is_not_running_and_its_wait_has_one_name(page):
     heading_says(page, "Waiting for a signal")
     expect(page.locator("main")).not_to_contain_text(re.compile("Paused|Needs a signal|1 running"))
     check(page, "suspended")
+    button(page, "Jump to signal").click()
+    expect(region(page, "Events").get_by_role("listitem")).to_have_text([re.compile("waiting for a signal$")])
     page.goto(f"{PROJECT}/capacity")
     expect(region(page, "Suspended")).to_contain_text("refund-acme")
     expect(region(page, "Running")).not_to_contain_text("refund-acme")

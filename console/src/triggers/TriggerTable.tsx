@@ -62,15 +62,16 @@ export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
           ],
           [
             "Last results",
-            ({ recent }) => (
-              <Group gap={3} wrap="nowrap">
-                {recent.map(({ run, phase }) => (
-                  <Link key={run} href={pagePath(scope, "runs", run)} title={run}>
-                    <StateIcon state={phase} />
-                  </Link>
-                ))}
-              </Group>
-            ),
+            ({ recent }) =>
+              recent.length > 0 && (
+                <Group gap={3} wrap="nowrap">
+                  {recent.map(({ run, phase }) => (
+                    <Link key={run} href={pagePath(scope, "runs", run)} title={run}>
+                      <StateIcon state={phase} />
+                    </Link>
+                  ))}
+                </Group>
+              ),
           ],
           [
             "Last fired",

@@ -130,7 +130,9 @@ def _lines(record: ActionRecord, attempts: Sequence[AttemptRecord]) -> list[Line
         through = f", from {source_words(record.source)}" if source_words(record.source) else ""
         lines.append(Line(attempts[0].transitions[0].start, 0, f"created{by}{through}"))
     for each in attempts:
-        lines += [Line(step.start, each.attempt, phase_word(step.phase)) for step in each.transitions]
+        said = {event.message for event in each.reasons}
+        steps = (Line(step.start, each.attempt, phase_word(step.phase)) for step in each.transitions)
+        lines += [step for step in steps if step.text not in said]
         lines += [Line(event.occurred_at, each.attempt, event.message, event.warning) for event in each.reasons]
         if each.error is not None:
             at = each.ended_at or each.started_at or dt.datetime.fromtimestamp(0, dt.UTC)

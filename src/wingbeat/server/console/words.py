@@ -22,7 +22,7 @@ _PHASES: dict[ActionPhase, tuple[str, str, str]] = {
     P.FAILED: ("failed", "✗", "failed"),
     P.ABORTED: ("aborted", "⊘", "aborted"),
     P.TIMED_OUT: ("timed-out", "✗", "timed out"),
-    P.PAUSED: ("paused", "‖", "paused"),
+    P.PAUSED: ("paused", "‖", "waiting for a signal"),
     P.RECOVERED: ("recovered", "↺", "recovered"),
 }
 """Class in the stylesheet (also the word in addresses), sign, word. Signs differ in shape, not in colour alone."""
