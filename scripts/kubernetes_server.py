@@ -9,7 +9,6 @@ from __future__ import annotations
 import base64
 import contextlib
 import ctypes
-import itertools
 import json
 import signal
 import ssl
@@ -41,6 +40,8 @@ TOKEN = "tests"
 START_SECONDS = 90.0
 ETCD_OPERATIONS = 128
 """That one of its transactions may have."""
+ETCD_BYTES = 1 << 20
+"""Of the values in one transaction. etcd refuses a request of more than 1.5 MiB."""
 
 
 def cache_folder() -> Path:
@@ -239,17 +240,22 @@ class ApiServer:
     def put(self, resource: str, objects: Iterable[Any]) -> None:
         """Store whole custom resources (`group/plural`), with uid and status, as the API server itself would: for many
         at once, a hundred times as fast as through it."""
-        left = iter(objects)
-        while some := list(itertools.islice(left, ETCD_OPERATIONS)):
-            puts = []
-            for each in some:
-                about = each["metadata"]
-                key = f"/registry/{resource}/{about['namespace']}/{about['name']}"
-                put = {"key": _base64(key.encode()), "value": _base64(json.dumps(each).encode())}
-                puts.append({"requestPut": put})
-            data = json.dumps({"success": puts}).encode()
-            with urllib.request.urlopen(urllib.request.Request(f"{self._etcd}/v3/kv/txn", data), timeout=60):
-                pass
+        puts: list[Any] = []
+        size = 0
+        for each in objects:
+            about, value = each["metadata"], json.dumps(each).encode()
+            if len(puts) == ETCD_OPERATIONS or size + len(value) > ETCD_BYTES:
+                self._transact(puts)
+                puts, size = [], 0
+            key = f"/registry/{resource}/{about['namespace']}/{about['name']}"
+            puts.append({"requestPut": {"key": _base64(key.encode()), "value": _base64(value)}})
+            size += len(value)
+        self._transact(puts)
+
+    def _transact(self, operations: list[Any]) -> None:
+        data = json.dumps({"success": operations}).encode()
+        with urllib.request.urlopen(urllib.request.Request(f"{self._etcd}/v3/kv/txn", data), timeout=60):
+            pass
 
     def define(self, *definitions: Any) -> None:
         """Create custom resource definitions, and wait until they are served."""
