@@ -1,11 +1,10 @@
-"""`main` calls `n` children that never end. `single` is a whole run, in a warm worker."""
+"""`main` calls `n` children that never end."""
 
 import asyncio
 
 import flyte
 
-warm = flyte.TaskEnvironment("warm", reusable=flyte.ReusePolicy(replicas=1, concurrency=32, idle_ttl=600))
-env = flyte.TaskEnvironment("backlog", depends_on=[warm])
+env = flyte.TaskEnvironment("backlog")
 
 
 @env.task
@@ -16,8 +15,3 @@ async def nap(i: int) -> None:
 @env.task
 async def main(n: int) -> None:
     await asyncio.gather(*map(nap, range(n)))
-
-
-@warm.task
-async def single(i: int) -> int:
-    return i + 1
