@@ -1,7 +1,6 @@
 """Takes the tutorial's pictures of the console, from a server on which it has run, and the README's of a terminal."""
 
 import html
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,7 +18,7 @@ COLORS = {
     "magenta": "#dcbdfb",
     "cyan": "#56d4dd",
 }
-STYLE = """<style>body { margin: 0; display: inline-flex; gap: 16px; background: transparent }
+STYLE = """<style>body { margin: 0; display: inline-flex; background: transparent }
 pre { margin: 0; padding: 14px; border-radius: 8px; background: #1c2128; color: #cdd9e5;
 font: 15px/18px "DejaVu Sans Mono", monospace } i { display: inline-block; width: 1ch; font-style: normal }</style>"""
 
@@ -57,7 +56,7 @@ def take_pictures(url: str, folder: Path) -> list[str]:
     return names
 
 
-def screen_html(terminal: Terminal) -> str:
+def screen_html(terminal: Terminal, lines: range) -> str:
     screen = terminal.screen
     rows = (
         "".join(
@@ -65,28 +64,22 @@ def screen_html(terminal: Terminal) -> str:
             f"{html.escape(cell.data)}</i>"
             for cell in (screen.buffer[y][x] for x in range(screen.columns))
         )
-        for y in range(screen.lines)
+        for y in lines
     )
     return "<pre>" + "\n".join(rows) + "</pre>"
 
 
 def take_terminal_picture(env: dict[str, str], cwd: Path, path: Path) -> None:
-    """The screen of a real run: the last one during its fan-out, and the one at its end."""
-    command = ["wingbeat", "run", "--name", "wine", "features.py", "main"]
-    with Terminal(command, env, cwd, rows=26) as terminal:
-        terminal.type(f"$ {' '.join(command)}\n")
-        screens = {"during": screen_html(terminal)}
-
-        def ended(text: str) -> bool:
-            if re.search(r"[0-3]/5 ", text):
-                screens["during"] = screen_html(terminal)
-            return "wingbeat run --recover wine" in text
-
-        terminal.until(ended)
-        assert terminal.wait() == 1 and "Failed first: rank" in terminal.text
-        screens["end"] = screen_html(terminal)
+    """The end of a real `wingbeat dev` session: the first round's failure, and the round that the fix starts."""
+    program = cwd / "features.py"
+    with Terminal(["wingbeat", "dev", program.name, "main"], env, cwd, columns=100, rows=100) as terminal:
+        terminal.until(lambda text: "Waiting for a save" in text)
+        program.write_text(program.read_text().replace("scores.argmax()", "np.argmax(scores)"))
+        text = terminal.until(lambda text: text.count("Waiting for a save") == 2)
+        assert "Reuse score (5 calls)" in text and 'o0 = "flavanoids"' in text
+        first = next(y for y, line in enumerate(terminal.screen.display) if line.startswith("Failed first: rank"))
+        screen = screen_html(terminal, range(first, terminal.screen.cursor.y))
     with sync_playwright() as playwright:
         page = playwright.chromium.launch(executable_path=find(), args=FLAGS).new_page()
-        page.set_viewport_size({"width": 1600, "height": 600})
-        page.set_content(STYLE + "".join(screens.values()))
+        page.set_content(STYLE + screen)
         page.locator("body").screenshot(path=path, omit_background=True)
