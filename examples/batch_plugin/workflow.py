@@ -1,4 +1,4 @@
-"""A fan-out of batch jobs: flyte create secret salt --value SOMETHING; flyte run workflow.py main"""
+"""A fan-out of batch jobs: flyte create secret salt --value SOMETHING; wingbeat run workflow.py main"""
 
 import asyncio
 import hashlib

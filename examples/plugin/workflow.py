@@ -1,4 +1,4 @@
-"""A workflow that waits for a file: flyte run workflow.py main --path /tmp/letter.txt"""
+"""A workflow that waits for a file: wingbeat run workflow.py main --path /tmp/letter.txt"""
 
 import flyte
 from wingbeat_file_sensor.task import FileSensor

@@ -35,7 +35,7 @@ def test_the_topology_lists_the_ports_of_the_chart() -> None:
 
 
 def test_every_tested_claim_of_the_support_matrix_names_its_stages() -> None:
-    section = (DOCS / "start/support.md").read_text().partition("## What has been tested")[2]
+    section = (DOCS / "development/coverage.md").read_text()
     cells = re.findall(r"^\| .+? \| (.+?) \|", section, re.M)[1:]
     stages = load(ROOT / ".ci" / "stages.toml").stages
     assert cells
