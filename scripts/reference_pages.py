@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
@@ -32,8 +33,12 @@ CLI = """\
 Every command accepts `--help`, and `wingbeat up --help-all` lists every setting. See also
 [which server a command uses](server-selection.md). Exit codes are 0 for success, 1 for failure, 2 for a usage error,
 3 if no server is running, and 4 if [another installation owns the data](../operations/ownership.md).
-Options that a subcommand shares with its group are listed under the group.
-For the SDK's commands, see `flyte --help`."""
+For the SDK's commands, see `flyte --help`.
+
+Options that a subcommand shares with its group are listed under the group. These are common to many commands:"""
+
+COMMON_USES = 5
+"""An option that so many commands list with the same text is described once."""
 
 SDK = """\
 # SDK-dependent features
@@ -41,7 +46,7 @@ SDK = """\
 These features use internals of the Flyte SDK, which any release may change. Wingbeat checks their names, signatures
 and kinds (function, coroutine function, `syncify` wrapper, property or attribute) in each Python environment before
 it uses them. `wingbeat doctor` shows the result for the task Python and for each built environment,
-except container images."""
+except container images. [`internals.py`](../../src/wingbeat/sdk/internals.py) lists the members that each feature uses."""
 
 SETTINGS = """\
 # Settings
@@ -141,9 +146,29 @@ def option_table(rows: Iterable[Sequence[str]]) -> str:
     return table(("Option", "Default", "Description"), rows)
 
 
+def is_shared(option: click.Option) -> bool:
+    """Whether the settings page describes the option."""
+    return is_setting(option) or option.name == "config"
+
+
+def listed_options(path: str, by_path: dict[str, click.Command]) -> list[click.Option]:
+    """The options of a command, without those of its group."""
+    parent = by_path.get(path.rpartition(" ")[0])
+    inherited = [option_row(each) for each in options(parent)] if parent else []
+    return [each for each in options(by_path[path]) if option_row(each) not in inherited]
+
+
+def flags(chosen: Iterable[click.Option]) -> str:
+    return ", ".join(f"`{each.opts[0]}`" for each in chosen)
+
+
 def cli_page() -> Iterator[str]:
     yield CLI
     by_path = dict(commands())
+    uses = Counter(option_row(each) for path in by_path for each in listed_options(path, by_path))
+    settings = {option_row(each) for command in by_path.values() for each in options(command) if is_shared(each)}
+    common = [row for row, count in uses.items() if count >= COMMON_USES and row not in settings]
+    yield option_table(common)
     for path, command in by_path.items():
         yield f"{'#' * len(path.split())} {path}"
         if any(isinstance(each, click.Argument) for each in command.params):
@@ -154,16 +179,17 @@ def cli_page() -> Iterator[str]:
         if path in SERVERS:
             yield "See [Settings](settings.md) for its options."
             continue
-        parent = by_path.get(path.rpartition(" ")[0])
-        inherited = [option_row(each) for each in options(parent)] if parent else []
-        listed = [each for each in options(command) if option_row(each) not in inherited]
-        shared = [each for each in listed if is_setting(each) or each.name == "config"]
-        if own := [each for each in listed if each not in shared]:
+        listed = listed_options(path, by_path)
+        shared = [each for each in listed if is_shared(each)]
+        usual = [each for each in listed if option_row(each) in common]
+        if own := [each for each in listed if each not in shared + usual]:
             yield option_table(map(option_row, own))
+        if usual:
+            yield f"[Common](#cli-reference): {flags(usual)}."
         if {each.name for each in shared} >= set(Settings.model_fields):
             yield "Accepts all [settings](settings.md)."
         elif shared:
-            yield f"[Settings](settings.md): {', '.join(f'`{each.opts[0]}`' for each in shared)}."
+            yield f"[Settings](settings.md): {flags(shared)}."
 
 
 def setting_defaults(name: str, servers: Sequence[str]) -> str:
@@ -208,11 +234,7 @@ def phases_page() -> Iterator[str]:
 
 def sdk_page() -> Iterator[str]:
     yield SDK
-    rows = []
-    for name, feature in FEATURES.items():
-        modules = dict.fromkeys(need.partition(":")[0].split()[-1] for need in feature.needs)
-        rows.append((name, feature.without, ", ".join(f"`{module}`" for module in modules)))
-    yield table(("Feature", "If the SDK does not fit", "Modules used"), rows)
+    yield table(("Feature", "If the SDK does not fit"), ((name, each.without) for name, each in FEATURES.items()))
 
 
 PAGES: dict[str, Callable[[], Iterator[str]]] = {
