@@ -46,7 +46,8 @@ SDK = """\
 These features use internals of the Flyte SDK, which any release may change. Wingbeat checks their names, signatures
 and kinds (function, coroutine function, `syncify` wrapper, property or attribute) in each Python environment before
 it uses them. `wingbeat doctor` shows the result for the task Python and for each built environment,
-except container images. [`internals.py`](../../src/wingbeat/sdk/internals.py) lists the members that each feature uses."""
+except container images. [`internals.py`](../../src/wingbeat/sdk/internals.py) lists the members that
+each feature uses."""
 
 SETTINGS = """\
 # Settings
