@@ -110,11 +110,15 @@ def test_a_running_action_shows_a_warning_until_another_event_follows(reasons, w
 
 
 @pytest.mark.parametrize(
-    ("child", "next"), [(ActionPhase.PAUSED, "wingbeat why hello/c1"), (ActionPhase.RUNNING, "flyte get logs hello a0")]
+    ("child", "why", "next"),
+    [
+        (ActionPhase.PAUSED, "waiting for a signal", "wingbeat why hello/c1"),
+        (ActionPhase.RUNNING, "waiting for 1 child", "flyte get logs hello a0"),
+    ],
 )
-def test_a_parent_waits_for_the_children_that_have_not_ended(child, next):
+def test_a_parent_waits_for_the_children_that_have_not_ended(child, why, next):
     told = story(record("a0", ActionPhase.RUNNING, started_at=at(0)), children=[record("c1", child)])
-    assert (told.summary, told.why, told.next) == ("running, for 1 min 0 s", "waiting for 1 child", next)
+    assert (told.summary, told.why, told.next) == ("running, for 1 min 0 s", why, next)
 
 
 def test_a_condition_is_answered_by_a_signal():
