@@ -111,3 +111,20 @@ async def test_events_that_the_receiver_cannot_take_hold_up_no_others(
     receiver.away = False
     await delivered(outbox)
     assert outbox.undelivered(bad)
+
+
+@pytest.mark.parametrize("delayed_by", ["the record", "an outage"])
+@pytest.mark.parametrize("later", [None, "waiting for a quota"])
+async def test_delayed_events_keep_the_newest_wait_reason(db, receiver, outbox, delayed_by, later):
+    record = ActionRecord(id=ID, created_at=NOW)
+    if delayed_by == "an outage":
+        await Records(db).insert(record)
+        receiver.away = True
+    await outbox.send(ID, [event(ActionPhase.WAITING_FOR_RESOURCES)], "waiting for a slot")
+    await outbox.send(ID, [], later)
+    if delayed_by == "the record":
+        await Records(db).insert(record)
+    receiver.away = False
+    await delivered(outbox)
+    assert (await Records(db).get(ID)).wait_reason == (later or "waiting for a slot")
+    assert len(outbox) == 0

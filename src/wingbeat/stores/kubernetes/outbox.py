@@ -51,6 +51,8 @@ class Receiver(Protocol):
 class _Waiting(msgspec.Struct):
     events: list[ActionEvent]
     since: float
+    wait_reason: str | None = None
+    """The newest that is not delivered. Unlike the events, it is lost with the process."""
 
 
 class Outbox:
@@ -68,16 +70,18 @@ class Outbox:
         return waiting.events if waiting is not None else []
 
     async def send(self, id: ActionId, events: Sequence[ActionEvent], wait_reason: str | None = None) -> None:
-        """Deliver, now if that can be, else later."""
+        """Deliver the events, and then the action's wait reason unless it is None: now if that can be, else later."""
         waiting = self._waiting.get(id)
         if waiting is None:
             try:
-                if await self._receiver.take(events, wait_reason):
+                if await self._deliver(id, events, wait_reason):
                     return
             except Unavailable as error:
                 log.warning("buffering events until their receiver is available: %s", error)
             waiting = self._waiting.setdefault(id, _Waiting([], asyncio.get_running_loop().time()))
         waiting.events.extend(events)
+        if wait_reason is not None:
+            waiting.wait_reason = wait_reason
         if len(waiting.events) > LIMIT:
             spare = next((i for i, event in enumerate(waiting.events) if not event.phase.terminal), 0)
             del waiting.events[spare]
@@ -89,6 +93,14 @@ class Outbox:
             self._retries.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await self._retries
+
+    async def _deliver(self, id: ActionId, events: Sequence[ActionEvent], wait_reason: str | None) -> bool:
+        """False if the receiver does not know an action of the events. Raises Unavailable."""
+        if events and not await self._receiver.take(events, wait_reason):
+            return False
+        if wait_reason is not None and (not events or events[-1].id != id):
+            await self._receiver.waits(id, wait_reason)
+        return True
 
     async def _retry(self) -> None:
         wait = FIRST_RETRY
@@ -106,15 +118,15 @@ class Outbox:
     async def _resend(self, id: ActionId) -> bool | None:
         """Whether the receiver knew the action; None if it was unavailable."""
         waiting = self._waiting[id]
-        sent = list(waiting.events)
+        sent, reason = list(waiting.events), waiting.wait_reason
         try:
-            known = await self._receiver.take(sent, None)
+            known = await self._deliver(id, sent, reason)
         except Unavailable:
             # Next time others come first: it may be these events alone that the receiver cannot take.
             self._waiting[id] = self._waiting.pop(id)
             return None
         if known or asyncio.get_running_loop().time() - waiting.since >= UNKNOWN_SECONDS:
             waiting.events = [event for event in waiting.events if event not in sent]
-            if not waiting.events:
+            if not waiting.events and waiting.wait_reason == reason:
                 del self._waiting[id]
         return known

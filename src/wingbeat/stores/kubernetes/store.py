@@ -298,11 +298,8 @@ class KubernetesStore:
         written = decode(await self._call("PATCH", known.metadata.name, body, subresource="status"))[0]
         self._remember_write(written)
         self._warn(written, events)
-        if events:
+        if events or wait_reason is not None:
             await self.outbox.send(id, events, wait_reason)
-        if wait_reason is not None and (not events or events[-1].id != id):
-            with contextlib.suppress(Unavailable):  # a word for people; the next one comes with the next change
-                await self._receiver.waits(id, wait_reason)
         return written
 
     def _warn(self, action: TaskAction, events: Sequence[ActionEvent]) -> None:
