@@ -49,6 +49,30 @@ def test_a_failed_run_opens_on_the_task_that_failed_first(page):
     expect(page.locator("[data-failed]")).to_be_in_viewport()
 
 
+def test_a_parent_s_own_error_follows_the_failure_that_it_caught(page, billing):
+    billing.submit("caught", "audit")
+    billing.finish("caught")
+    page.goto(f"{RUNS}/caught")
+    expect(region(page, "First failure")).to_contain_text("settle failed first: ConnectionError")
+    later = region(page, "Later failure")
+    expect(later).to_contain_text("audit failed after that, with an error of its own: LookupError: nothing to audit")
+    check(page, "later-failure")
+    button(later, re.compile(r"billing.py, line \d+")).click()
+    expect(page.locator("[data-failed]")).to_contain_text("raise LookupError")
+
+
+def test_a_trace_has_its_line_only_if_its_caller_passed_the_error_on(page, billing):
+    for name, task in (("passed", "convert"), ("replaced", "convert_or_give_up")):
+        billing.submit(name, task)
+        billing.finish(name)
+    page.goto(f"{RUNS}/passed")
+    expect(region(page, "First failure")).to_contain_text(re.compile(r"rate failed first.*line \d+: return {\"EUR\""))
+    page.goto(f"{RUNS}/replaced?view=code")
+    expect(region(page, "Later failure")).to_contain_text('raise ValueError("giving up")')
+    expect(region(page, "Source")).to_be_visible()
+    expect(region(page, "First failure")).not_to_contain_text("line")
+
+
 def test_the_code_has_the_failing_line_and_only_masked_source(page):
     page.goto(f"{RUNS}/april?view=code")
     expect(page.locator("[data-failed]")).to_have_text(re.compile(r"^8\s+return discount \* BASE / seats"))
@@ -175,6 +199,17 @@ def test_runs_by_origin_and_with_failed_children(page):
     page.get_by_role("link", name="quote").click()
     expect(page.get_by_role("link", name=re.compile(r"\d failed action"))).to_be_visible()
     expect(button(page, "Recover")).to_be_visible()
+
+
+def test_a_failed_build_is_not_offered_for_recovery(page, billing):
+    billing.flyte("run", "imaged.py", "never", check=False)
+    page.goto("/v2/overview")
+    build = table_row(region(page, "Failed, and not recovered"), "ImageBuildFailed")
+    expect(build.get_by_role("link")).to_have_count(1)
+    expect(build).not_to_contain_text("Recover")
+    build.get_by_role("link").click()
+    expect(button(page, "Compare")).to_be_visible()
+    expect(button(page, re.compile("Recover|Rerun"))).to_have_count(0)
 
 
 def test_a_trigger_shows_its_last_results(page):

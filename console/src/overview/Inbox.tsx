@@ -7,6 +7,7 @@ import { useMayRun } from "../api/session";
 import type { AppView, Overview, Scope, Summary } from "../api/types";
 import { Restart } from "../apps/Restart";
 import { useApps } from "../apps/useApps";
+import { BUILD_TASK } from "../lib/builds";
 import { errorText, visible } from "../lib/format";
 import { actionPath, pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
@@ -87,12 +88,12 @@ function FailedRuns({ failures, grouped }: Overview) {
           ["Runs", ({ count }) => count.toLocaleString(), 70],
           [
             "Newest",
-            ({ newest }) => (
+            ({ newest, tasks }) => (
               <Stack gap={4}>
                 {newest.map((each, index) => (
                   <Group key={index} gap="xs" justify="space-between" wrap="nowrap">
                     <Link href={pagePath(each, "runs", each.run)}>{each.run}</Link>
-                    {mayRun(each.project) && (
+                    {mayRun(each.project) && tasks.some((task) => task !== BUILD_TASK) && (
                       <LinkButton href={`${pagePath(each, "runs", each.run)}?recover=1`} about={each.run}>
                         Recover
                       </LinkButton>

@@ -4,6 +4,7 @@ import { lazy, useMemo } from "react";
 import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
 import { rerunRequest } from "../launch/requests";
+import { BUILD_TASK } from "../lib/builds";
 import { pagePath, useGo, useNamed, useUrlState } from "../lib/location";
 import { isTerminal } from "../lib/phases";
 import { PauseButton } from "../pauses/PauseButton";
@@ -36,7 +37,9 @@ export function RunControls({ run, tree, first }: Props) {
     revealAction(); // It may be selected already.
   }
   const { phase } = tree.root;
-  const mayRepeat = mayRun && run.action?.metadata?.source !== "RUN_SOURCE_TRACKED";
+  const isBuild = run.action?.metadata?.task?.id?.name === BUILD_TASK;
+  const isFailedBuild = isBuild && isTerminal(phase) && phase !== "succeeded";
+  const mayRepeat = mayRun && !isFailedBuild && run.action?.metadata?.source !== "RUN_SOURCE_TRACKED";
   return (
     <>
       {paused && (

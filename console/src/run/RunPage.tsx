@@ -9,9 +9,9 @@ import { RunPause } from "../pauses/PauseNotices";
 import { Page } from "../ui/layout";
 import { Loaded } from "../ui/states";
 import { Explorer } from "./Explorer";
-import { FirstFailure } from "./FirstFailure";
 import { RunControls } from "./RunControls";
 import { RunFacts } from "./RunFacts";
+import { RunFailure } from "./RunFailure";
 import { buildTree, type Tree } from "./tree";
 import { useActions } from "./useActions";
 import { useOutcome } from "./useOutcome";
@@ -42,7 +42,9 @@ export function RunPage() {
           tree && (
             <DefaultAction value={failure?.action ?? ROOT_ACTION}>
               <RunPause />
-              {failure && <FirstFailure failure={failure} tree={tree} />}
+              {outcome.data?.failures.map((each, index) => (
+                <RunFailure key={each.action} failure={each} tree={tree} later={index > 0} />
+              ))}
               <RunFacts run={run} tree={tree} />
               <Panes tree={tree} loading={more} />
             </DefaultAction>

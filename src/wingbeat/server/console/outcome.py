@@ -97,7 +97,7 @@ async def _causes(records: Records, record: ActionRecord, mask: Mask) -> list[Ac
     """Follows an error down through the parents that only passed it on. A failure that a parent caught is left out,
     unless the parent's own error may be its consequence."""
     while children := await _failed_children(records, record, mask):
-        source = next((child for child in children if _passed_on(child, record)), None)
+        source = next((child for child in children if passed_on(child, record)), None)
         if source is None:
             return [(await _causes(records, children[0], mask))[0], record]
         record = source
@@ -121,7 +121,7 @@ async def _failed_children(records: Records, parent: ActionRecord, mask: Mask) -
     return await asyncio.to_thread(lambda: [mask.record(child) for child in children])
 
 
-def _passed_on(child: ActionRecord, parent: ActionRecord) -> bool:
+def passed_on(child: ActionRecord, parent: ActionRecord) -> bool:
     """The SDK raises a child's error in its parent with the same message, or for a timeout with the child's name."""
     if parent.error is None:
         return False

@@ -62,3 +62,29 @@ async def watch(gate: str) -> None:
     while not pathlib.Path(gate).exists():
         await asyncio.sleep(0.05)
     await price(9)
+
+
+@env.task
+async def audit() -> None:
+    try:
+        await settle(dt.datetime(2020, 1, 30, tzinfo=dt.UTC))
+    except Exception as error:
+        raise LookupError("nothing to audit") from error
+
+
+@flyte.trace
+async def rate(currency: str) -> float:
+    return {"EUR": 1.0}[currency]
+
+
+@env.task
+async def convert() -> float:
+    return await rate("CHF")
+
+
+@env.task
+async def convert_or_give_up() -> float:
+    try:
+        return await rate("CHF")
+    except KeyError:
+        raise ValueError("giving up") from None

@@ -6,24 +6,32 @@ import { useUrlState } from "../lib/location";
 import type { Tree } from "./tree";
 import { revealExplorer } from "./useSelected";
 
-/** The task that failed first, as the terminal reports it: its error, its inputs and its line. */
-export function FirstFailure({ failure, tree }: { failure: FailedTask; tree: Tree }) {
+interface Props {
+  failure: FailedTask;
+  tree: Tree;
+  /** It is a parent that caught the first failure. */
+  later: boolean;
+}
+
+/** A task that made the run fail, as the terminal reports it: its error, its inputs and its line. */
+export function RunFailure({ failure, tree, later }: Props) {
   const [, update] = useUrlState();
   const { action, task, attempts, error, inputs } = failure;
   const line = useCode(action, true).data?.failure;
   const values = Object.entries(inputs.values).map(([name, value]) => `${name} = ${JSON.stringify(value)}`);
+  const first = action === tree.root.id ? "failed" : "failed first";
   function showLine() {
     update({ view: "code", i: action, attempt: "", file: "" }, "push");
     setTimeout(revealExplorer);
   }
   return (
-    <section className="notice first-failure" data-state="failed" aria-label="First failure">
+    <section className="notice run-failure" data-state="failed" aria-label={later ? "Later failure" : "First failure"}>
       <div>
         <b>
           {visible(task)}
           {tree.nodes.get(action)?.suffix}
         </b>{" "}
-        {action === tree.root.id ? "failed" : "failed first"}
+        {later ? "failed after that, with an error of its own" : first}
         {attempts > 1 && `, after ${attempts} attempts`}: {visible(error)}
       </div>
       {(values.length > 0 || inputs.problem) && (
