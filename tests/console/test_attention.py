@@ -235,7 +235,7 @@ def test_an_app_has_charts_and_can_be_restarted(page, billing):
     before = serving()
     confirm(page, "Restart")
     until(lambda: httpx.get(billing.app_url).is_success and serving() != before, 60, "a response of a new replica")
-    expect(page.get_by_text("Restarting")).to_be_hidden()
+    expect(page.get_by_text("Restarting")).to_have_count(0)
 
 
 def test_a_tab_from_before_an_upgrade_reloads_itself(page):
