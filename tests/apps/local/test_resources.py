@@ -141,7 +141,7 @@ async def test_while_the_disk_is_full_an_app_waits_and_then_starts(house: House)
         house.machine._free = lambda: 0  # type: ignore[method-assign]
         await backend.apply(revision())
         seen = await house.seen(lambda seen: seen.revisions[0].message)
-        assert seen.revisions[0].message == "it cannot be started now: the disk is full, 0 bytes are free"
+        assert seen.revisions[0].message == "it cannot be started now: the disk is full, 0 B are free"
         house.machine._free = free  # type: ignore[method-assign]
         await house.ready()
         await until(lambda: house.plane.ports(revision().app))
