@@ -71,6 +71,16 @@ def test_the_first_run_starts_the_server_and_prints_only_its_complete_result_as_
     assert "\nclean | [bold]Rome[/nothing] in attempt" in done.err and "\x1b" not in done.text
 
 
+@pytest.mark.parametrize(
+    ("task", "first", "frames"),
+    [("convert", "convert", ["convert", "<module>"]), ("traced", "look_up", ["traced", "look_up"])],
+)
+def test_a_quoted_traceback_or_a_trace_does_not_hide_the_failing_line(project, task, first, frames):
+    shutil.copy(PROGRAM.with_name("indirect.py"), project.programs)
+    (failure,) = json.loads(project.shell(f"wingbeat run --json indirect.py {task}").out)["failures"]
+    assert (failure["task"], re.findall(r", line \d+, in (.*)", failure["traceback"])) == (first, frames)
+
+
 def test_a_failure_ends_with_its_task_inputs_traceback_and_the_command_to_continue(project, tmp_path):
     inputs = ["--cities", '["Rome", "Paris"]', "--note", "it's $HOME\n\x1b[2J"]
     done = project.run("wingbeat", "run", "--name=broken", "-e", "A=b c", "followed.py", "total", *inputs, check=False)

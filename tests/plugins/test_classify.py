@@ -74,6 +74,14 @@ def test_the_limit_is_named_when_memory_ran_out():
     assert "this machine ran out of memory" in classify_exit(status, memory_limit=0, tail=[]).error.message
 
 
+def test_a_traceback_that_the_message_quotes_is_not_the_tasks():
+    quoted = ["Traceback (most recent call last):", '  File "tool.py", line 2, in f', "KeyError: 'inner'"]
+    own = ["Traceback (most recent call last):", '  File "mine.py", line 6, in step', "RuntimeError: failed:"]
+    lines = ["[flyte] ERROR Task failed with error: failed:", *quoted, *own, *quoted, "[flyte] ERROR Task failed"]
+    assert last_traceback(lines, "\n".join(["failed:", *quoted])) == "\n".join(own)
+    assert last_traceback(quoted, "\n".join(["failed:", *quoted])) == ""
+
+
 def test_the_last_traceback_is_found_without_the_frames_of_the_sdk():
     lines = [
         "Traceback (most recent call last):",

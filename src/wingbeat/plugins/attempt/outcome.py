@@ -112,7 +112,7 @@ def decide(exit: Exit, *, outputs: bool, reported: Outcome | None, log: Sequence
             return ending  # It printed after the reader of its output had died.
         if exit.always_uploads and ending.error and own.code in NO_OUTPUTS:
             return ending
-        traceback = last_traceback(log) if own.kind == ErrorKind.USER else ""
+        traceback = last_traceback(log, own.message) if own.kind == ErrorKind.USER else ""
         return Outcome(replace(own, traceback=traceback), reported.retryable)
     if outputs and not (exit.always_uploads and ending.error):
         return Outcome()

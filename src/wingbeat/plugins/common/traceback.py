@@ -16,11 +16,16 @@ _GROUP_MARGIN = re.compile(r" +[|+]")
 _CHAINS = ("The above exception was the direct cause of", "During handling of the above exception")
 
 
-def last_traceback(lines: Sequence[str]) -> str:
+def last_traceback(lines: Sequence[str], message: str = "") -> str:
     """The last traceback in `lines`, after its causes in the user's code, without the frames of the SDK and with paths
-    relative to the task's folder; empty where there is none. Bounded by MAX_LINES (the innermost frames are kept)."""
-    starts = [i for i, line in enumerate(lines) if line.rstrip() == HEADER]
-    groups = [i for i, line in enumerate(lines) if line.rstrip() == _GROUP_HEADER]
+    relative to the task's folder; empty where there is none. Bounded by MAX_LINES (the innermost frames are kept).
+
+    `message` is that of its exception. Tracebacks that it quotes, such as a subprocess's, are passed over."""
+    headers = [i for i, line in enumerate(lines) if _is_header(line)]
+    quoted = sum(map(_is_header, message.splitlines()[1:]))
+    headers = headers[: max(len(headers) - quoted, 0)]
+    starts = [i for i in headers if lines[i].rstrip() == HEADER]
+    groups = [i for i in headers if lines[i].rstrip() == _GROUP_HEADER]
     if groups and groups[-1] > max(starts, default=-1):
         return "\n".join(_group(lines[groups[-1] :]))
     found = _one(lines, start := starts.pop()) if starts else []
@@ -30,6 +35,10 @@ def last_traceback(lines: Sequence[str]) -> str:
             break
         found = [*cause, "", link, "", *found]
     return "\n".join(found)
+
+
+def _is_header(line: str) -> bool:
+    return line.rstrip() in (HEADER, _GROUP_HEADER)
 
 
 def _one(lines: Sequence[str], start: int) -> list[str]:

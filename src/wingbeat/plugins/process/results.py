@@ -53,7 +53,7 @@ def scheduler_error(status: ProcessStatus) -> ErrorInfo | None:
 
 
 def _with_short_traceback(error: ErrorInfo | None) -> ErrorInfo | None:
-    return error and replace(error, traceback=last_traceback(error.traceback.splitlines()))
+    return error and replace(error, traceback=last_traceback(error.traceback.splitlines(), error.message))
 
 
 class Results:

@@ -22,7 +22,7 @@ from wingbeat.database import RecordQuery, Records
 from wingbeat.resources import ROOT_ACTION, ActionRecord, ActionType, ErrorInfo, TaskId
 from wingbeat.sdk.words import size_text
 from wingbeat.server.console.masking import Mask, RunMasks
-from wingbeat.server.console.outcome import passed_on
+from wingbeat.server.console.outcome import with_frames
 from wingbeat.server.console.query import CodeQuery
 from wingbeat.storage import Storage
 
@@ -95,7 +95,7 @@ class CodeViewer:
             except NoSources as error:
                 view["problem"] = f"It cannot be compared with run {earlier}. {error}"
         mask = await self._masks.of(task.id.run_id)
-        failure = await asyncio.to_thread(_error_with_frames, record, task, mask)
+        failure = await asyncio.to_thread(lambda: with_frames(mask.record(record), mask.record(task)).error)
         await asyncio.to_thread(_fill, view, old, new, query.file, code, failure, mask)
         return view
 
@@ -134,13 +134,6 @@ class CodeViewer:
         if len(self._bundles) > _REMEMBERED_BUNDLES:
             self._bundles.popitem(last=False)
         return found
-
-
-def _error_with_frames(record: ActionRecord, task: ActionRecord, mask: Mask) -> ErrorInfo | None:
-    """A trace's error has no traceback. That of its task has the trace's frames, if the same error ended the task."""
-    if record is not task and record.error and passed_on(mask.record(record), mask.record(task)):
-        return task.error
-    return record.error
 
 
 def _fill(

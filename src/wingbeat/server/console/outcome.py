@@ -11,6 +11,7 @@ from typing import Any, NotRequired
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec
+from msgspec.structs import replace
 
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.forms.values import to_json
@@ -97,10 +98,10 @@ async def _causes(records: Records, record: ActionRecord, mask: Mask) -> list[Ac
     """Follows an error down through the parents that only passed it on. A failure that a parent caught is left out,
     unless the parent's own error may be its consequence."""
     while children := await _failed_children(records, record, mask):
-        source = next((child for child in children if passed_on(child, record)), None)
+        source = next((child for child in children if _passed_on(child, record)), None)
         if source is None:
             return [(await _causes(records, children[0], mask))[0], record]
-        record = source
+        record = with_frames(source, record)
     return [record]
 
 
@@ -121,7 +122,15 @@ async def _failed_children(records: Records, parent: ActionRecord, mask: Mask) -
     return await asyncio.to_thread(lambda: [mask.record(child) for child in children])
 
 
-def passed_on(child: ActionRecord, parent: ActionRecord) -> bool:
+def with_frames(record: ActionRecord, parent: ActionRecord) -> ActionRecord:
+    """A trace's error has no traceback. That of its task has the trace's frames, if the same error ended the task.
+    Both records must be masked."""
+    if record.action_type == ActionType.TRACE and record.error and _passed_on(record, parent):
+        return replace(record, error=parent.error)
+    return record
+
+
+def _passed_on(child: ActionRecord, parent: ActionRecord) -> bool:
     """The SDK raises a child's error in its parent with the same message, or for a timeout with the child's name."""
     if parent.error is None:
         return False
