@@ -7,6 +7,7 @@ from pathlib import Path
 
 import httpx
 from tests.support.server import Server
+from tests.support.waiting import until
 
 from .conftest import PROGRAMS
 
@@ -38,8 +39,11 @@ class Billing(Server):
         self.flyte("serve", "fragile.py", "env", cwd=Path(__file__).parents[1] / "conformance" / "programs")
         (app,) = httpx.post(f"{self.url}/wingbeat/apps/list").json()
         self.app_url = app["url"]
-        for path in ("/", "/", "/crash", "/"):
+        for path in ("/", "/", "/crash"):
             httpx.get(self.app_url + path, timeout=60)
+        # A request that reaches the dying replica would fail too.
+        until(lambda: "Crashed=1" in self.wingbeat("apps", "show", "fragile").out, 60, "the crash is recorded")
+        httpx.get(self.app_url, timeout=60).raise_for_status()
         with sqlite3.connect(self.data / "wingbeat.db") as database:  # An outage this morning
             key = ("local", "default", "development", "billing.settle", "daily")
             now = "strftime('%s') * 1000000"
