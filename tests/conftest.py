@@ -7,6 +7,7 @@ import functools
 import gc
 import itertools
 import os
+import signal
 import subprocess
 import uuid
 from collections.abc import AsyncIterator, Iterator
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
 
 # As in scripts/setup.sh: image builds in tests trust the system's certificate authorities.
 os.environ.setdefault("UV_SYSTEM_CERTS", "1")
+
+# A shell's background jobs ignore SIGINT, and the commands that tests interrupt would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 PROBES = {"bubblewrap": "bwrap --unshare-all --ro-bind / / true", "user namespaces": "unshare -Urm true"}
 PROBES["a C compiler"] = "command -v cc"

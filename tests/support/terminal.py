@@ -15,9 +15,7 @@ import pyte
 
 from .waiting import until
 
-# A shell's background jobs ignore SIGINT, and their children would inherit that.
-_TAKE_TERMINAL = """import os, signal, sys
-signal.signal(signal.SIGINT, signal.SIG_DFL); os.login_tty(0); os.execv(sys.argv[1], sys.argv[1:])"""
+_TAKE_TERMINAL = "import os, sys; os.login_tty(0); os.execv(sys.argv[1], sys.argv[1:])"
 
 
 class Terminal:
