@@ -72,7 +72,7 @@ def screen_html(terminal: Terminal, lines: range) -> str:
 def take_terminal_picture(env: dict[str, str], cwd: Path, path: Path) -> None:
     """The end of a real `wingbeat dev` session: the first round's failure, and the round that the fix starts."""
     program = cwd / "features.py"
-    with Terminal(["wingbeat", "dev", program.name, "main"], env, cwd, columns=100, rows=100) as terminal:
+    with Terminal(["wingbeat", "dev", program.name, "main"], env, cwd, columns=112, rows=100) as terminal:
         terminal.until(lambda text: "Waiting for a save" in text)
         program.write_text(program.read_text().replace("scores.argmax()", "np.argmax(scores)"))
         text = terminal.until(lambda text: text.count("Waiting for a save") == 2)
