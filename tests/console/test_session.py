@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 from tests.auth.conftest import Team, bearer
 
 from .conftest import PROJECT, SCOPE, button, confirm, heading_says, new_key, region, table_row, watched_page
-from .test_accessibility import audit
+from .test_accessibility import audit, fits_a_phone
 
 pytestmark = pytest.mark.browser
 
@@ -110,6 +110,7 @@ def test_an_admin_manages_users_and_their_keys(page, team):
     expect(user).to_contain_text(re.compile("runner in default.*Expires"))
     assert roles(first) == {"default": "runner"} and first not in page.content()
     audit(page, "users")
+    fits_a_phone(page, "users")
 
     button(user, "Set role").click()
     dialog.get_by_label("Project").select_option("*")

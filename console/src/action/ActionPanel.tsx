@@ -64,7 +64,7 @@ function Details({ name, suspended, action }: Props & { action: ActionDetailsJso
       value={tabs.some(([tab]) => tab === state.tab) ? state.tab : "overview"}
       onChange={(tab) => update({ tab: tab ?? "" })}
     >
-      <Group gap="xs" px="md" pt="xs" mih={42}>
+      <Group gap="xs" px="md" pt="xs" mih={42} flex="none">
         <Title order={2}>{title}</Title>
         <Status state={suspended ? "suspended" : phase} />
         <Group gap="xs" ml="auto">

@@ -1,4 +1,4 @@
-import { Button, Group, Stack } from "@mantine/core";
+import { Box, Button, Group, Stack } from "@mantine/core";
 import { useWindowEvent } from "@mantine/hooks";
 import { useRef, useState } from "react";
 import { queryString } from "../api/http";
@@ -33,9 +33,11 @@ export function Report({ action, attempt, version }: { action: string; attempt: 
       <Stack p="xs" gap="xs" aria-live="polite">
         {allowed.length > 0 && !external && (
           <Notice state="waiting">
-            <Group justify="space-between" wrap="nowrap">
-              This report needs content from {names(allowed)}. If you load it, the report can contact the hosts that
-              this server allows.
+            <Group justify="space-between">
+              <Box flex="1 1 16em">
+                This report needs content from {names(allowed)}. If you load it, the report can contact the hosts that
+                this server allows.
+              </Box>
               <Button flex="none" onClick={() => setExternal(1)}>
                 Load external content
               </Button>
