@@ -15,6 +15,8 @@ from wingbeat.resources import (
     PluginPhase,
 )
 from wingbeat.resources.taskaction import FINALIZER, LABEL_TERMINATION_STATUS
+from wingbeat.storage import StorageUnavailable
+from wingbeat.storage.protocol import RequestRefused
 from wingbeat.stores import Conflict, NotFound, SqlStore, Unavailable
 
 
@@ -54,6 +56,22 @@ async def test_an_exception_of_a_plugin_is_a_system_failure_and_is_tried_again_w
     assert record.attempts == 1
     (attempt,) = await world.records.attempts(record.id)
     assert sum("api server away" in r.message for r in attempt.reasons) == 2
+
+
+@pytest.mark.parametrize("before", [[], [Transition(phase=PluginPhase.RUNNING, again=True)]])
+async def test_an_outage_of_the_storage_is_waited_out_and_a_refusal_is_not(world, monkeypatch, before):
+    monkeypatch.setattr("wingbeat.engine.workloads.RETRY_SECONDS", 0.01)
+    outage = [StorageUnavailable(f"request {n} failed", answer="503 SlowDown") for n in range(8)]
+    world.plugin.say["a0", 1] = [*before, *outage, SUCCESS]
+    world.plugin.say["refused", 1] = [*[RequestRefused("AccessDenied")] * 8, SUCCESS]
+    await world.create(new_action("a0"))
+    await world.create(new_action("refused"))
+    record = await world.phase("a0", ActionPhase.SUCCEEDED)
+    (attempt,) = await world.records.attempts(record.id)
+    assert [r.message for r in attempt.reasons if "storage" in r.message] == [
+        "the storage is unavailable (503 SlowDown)"
+    ]
+    assert (await world.phase("refused", ActionPhase.FAILED)).error.code == "MaxSystemFailuresExceeded"
 
 
 async def test_what_the_engine_writes_does_not_wake_it_r21_2(world):

@@ -16,7 +16,7 @@ import structlog
 
 from wingbeat.crashpoints import crash_point
 from wingbeat.engine.call_timeout import CallTimedOut, CallTimeout
-from wingbeat.engine.checkpoints import newest_checkpoint, resuming_from
+from wingbeat.engine.checkpoints import RETRY_SECONDS, newest_checkpoint, resuming_from
 from wingbeat.engine.facts import parse_template
 from wingbeat.engine.state import EngineState, read_state
 from wingbeat.engine.timeouts import late_success
@@ -24,8 +24,9 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import BasePlugin, PermanentPluginError, PluginRegistry, Transition
 from wingbeat.plugins.attempt.memory import memory_retry
 from wingbeat.plugins.validation import validated
-from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, TaskAction
+from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, Reason, TaskAction
 from wingbeat.storage import Storage, StorageUnavailable
+from wingbeat.storage.protocol import is_outage, with_answer
 from wingbeat.storage.readonly import set_raw_data_writable
 
 log = structlog.get_logger("wingbeat.engine")
@@ -73,6 +74,8 @@ class Workloads:
     ) -> None:
         self.registry, self._context, self._mask = registry, context, mask
         self._timeout, self._kill_timeout = CallTimeout(timeout), kill_timeout
+        self._outages: dict[ActionId, str] = {}
+        """What was last reported of an outage of the storage, so that each try adds no event."""
 
     def plugin_of(self, action: TaskAction, state: EngineState) -> BasePlugin | None:
         return None if action.is_condition else self.registry.for_action(action, state.plugin)
@@ -102,14 +105,17 @@ class Workloads:
 
     async def handle(self, workload: Workload) -> Transition:
         """The plugin's report, with the task's secrets masked in its error and reasons. An exception of the plugin is a
-        failure like any other."""
+        failure like any other, unless it is an outage of the storage."""
         plugin, context = workload.plugin, workload.context
+        reported = self._outages.pop(context.id, "")
         try:
             transition = validated(plugin.id, await self._with_timeout(plugin.handle(context)))
         except PermanentPluginError as error:
             info = ErrorInfo(error.message, code=error.code, kind=ErrorKind.USER)
             transition = Transition(phase=PluginPhase.PERMANENT_FAILURE, error=info)
         except Exception as error:
+            if isinstance(error, StorageUnavailable) and is_outage(error):
+                return self._wait_for_storage(context, error, reported)
             # An exception may quote anything, so its text is left out if it cannot be masked.
             mask = await self._masking(context) or (lambda _: "(not shown: the task's secrets cannot be read)")
             shown = mask("".join(traceback.format_exception(error)).rstrip())
@@ -124,6 +130,14 @@ class Workloads:
         hide = await self._masking(context)
         return transition if hide is None else _masked(transition, hide)
 
+    def _wait_for_storage(self, context: TaskExecutionContext, error: StorageUnavailable, reported: str) -> Transition:
+        """Keep the phase and try again. A relaunch would not help, and would discard the work of a finished task."""
+        reason = self._outages[context.id] = with_answer("the storage is unavailable", error.answer)
+        if not context.state:
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=RETRY_SECONDS)
+        events = () if reason == reported else (Reason(reason, context.now, warning=True),)
+        return Transition(phase=PluginPhase.UNDEFINED, reason=reason, reasons=events, check_after=RETRY_SECONDS)
+
     async def _masking(self, context: TaskExecutionContext) -> Callable[[str], str] | None:
         """None if the task's secrets cannot be read."""
         if self._mask is None or not context.template.security_context.secrets:
@@ -134,6 +148,7 @@ class Workloads:
             return None
 
     async def abort(self, workload: Workload) -> None:
+        self._outages.pop(workload.context.id, None)
         await asyncio.wait_for(workload.plugin.abort(workload.context), self._kill_timeout)
 
     async def time_out(self, workload: Workload, seen: Transition, now: dt.datetime) -> Transition:
