@@ -425,14 +425,17 @@ async def old_runs_in_a_bucket(plane, *names):
 
 
 @pytest.mark.parametrize("odd", ["a0/1//late", "a0/1/two\nlines"])
-async def test_an_odd_key_is_named_and_stops_no_other_run(plane, odd):
+@pytest.mark.parametrize("resume", [lambda it: it.finish(), lambda it: it.prune(ALL)], ids=["sweep", "prune"])
+async def test_an_odd_key_is_named_and_stops_no_other_run(plane, odd, resume):
     async with old_runs_in_a_bucket(plane, "r1", "r2") as store:
         store.add(uri := f"{BASE}/raw/default/development/r1/{odd}")
         done = await retention(plane, storage=store.storage).prune(ALL)
         assert len(done.failures) == 1 and repr(odd)[1:-1] in done.failures[0]
         assert await runs(plane) == set() and all("raw/default/development/r1/" in key for key in store.objects)
+        assert (await retention(plane, storage=store.storage).prune(ALL, dry_run=True)).runs.count == 1
+        assert (await retention(plane, storage=store.storage).prune(ALL)).failures == done.failures
         del store.objects[uri.removeprefix("s3://bucket/")]
-        await retention(plane, storage=store.storage).finish()
+        await resume(retention(plane, storage=store.storage))
         assert not store.objects
 
 

@@ -120,7 +120,8 @@ def _check_failures(server: Server, pruned: Any) -> None:
     if failures := pruned.get("failures"):
         lines = "".join(f"\n  {failure}" for failure in failures[:20])
         raise CliError(
-            f"some files remain. Remove them as their owner, or as root:{lines}", server.command("wingbeat", "usage")
+            f"some files remain. Remove them as their owner, as root, or with the bucket's own client:{lines}",
+            server.command("wingbeat", "usage"),
         )
 
 

@@ -267,6 +267,10 @@ class Retention:
         for owner, top in unlisted_tops(skipped, folders, own):
             tops[owner].add(top)
         last = {folder for theirs in own.values() for folder in theirs}
+        interrupted = await self._db.read(_interrupted)
+        if policy.runs is not None and not runs:  # Their records are gone, but some of their files remained.
+            leftovers = {run for run in interrupted if policy.within.holds(run.project, run.domain)}
+            forgotten, emptied = forgotten | leftovers, emptied | leftovers
         return _Plan(
             folders=folders,
             forgotten=forgotten - stay,
@@ -278,7 +282,7 @@ class Retention:
             tops={owner: sorted(theirs, key=lambda top: (top in last, top)) for owner, theirs in tops.items()},
             result=Pruned(kept_runs=len(emptied & stay), kept_uploads=len(aged - (old - stay)), warning=shared),
             checked_until=began,
-            interrupted=await self._db.read(_interrupted),
+            interrupted=interrupted,
         )
 
     async def _still_used(
