@@ -13,7 +13,7 @@ from wingbeat.control.data.inputs import describe_type
 from wingbeat.control.workflow.caps import describe_caps
 from wingbeat.database import Database, Records, rows
 from wingbeat.database.times import to_micros
-from wingbeat.resources import ROOT_ACTION, ActionRecord, CacheStatus
+from wingbeat.resources import ROOT_ACTION, ActionPhase, ActionRecord, CacheStatus
 from wingbeat.resources.event_data import CacheEviction
 from wingbeat.server.console.compare import Difference, differences, template_of, value_differences
 from wingbeat.server.console.masking import RunMasks
@@ -49,6 +49,8 @@ async def _explain(db: Database, storage: Storage, query: ActionQuery) -> CacheM
     record = await Records(db).get(query.action_id)
     if record.task is None or record.cache_status in (CacheStatus.DISABLED, CacheStatus.HIT):
         return _only("")
+    if record.cache_status is CacheStatus.LOOKUP_FAILURE and record.phase is ActionPhase.WAITING_FOR_RESOURCES:
+        return _only("")  # It waits for the storage, and may still get a hit.
     for attempt in await Records(db).attempts(record.id):
         for event in attempt.reasons:
             if isinstance(event.data, CacheEviction):
