@@ -1,7 +1,8 @@
-"""A team server of release 0.3.0, full of work, is replaced by this source. Its users keep their keys, their code
-and the old client, and the soak's ledger counts every execution and checks the apps and the schedule throughout."""
+"""A release is replaced by this source. A team server's users keep their keys, their code and the old client, and the
+soak's ledger counts every execution and checks the apps and the schedule throughout. Scripts keep their results."""
 
 import os
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -18,7 +19,6 @@ from tests.support.server import BIN
 from uv import find_uv_bin
 
 pytestmark = [pytest.mark.faults, pytest.mark.slow, pytest.mark.timeout(1800)]
-RELEASE = "0.3.0"
 ROOT = Path(__file__).parents[2]
 
 
@@ -40,9 +40,14 @@ def install(wheel, venv):
     return venv
 
 
+@pytest.fixture(scope="module", params=["0.3.0", "0.4.0"])
+def release(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def wheels(tmp_path_factory):
-    return [build(each, tmp_path_factory.mktemp("wheel")) for each in (released_checkout(RELEASE), ROOT)]
+def wheels(release, tmp_path_factory):
+    return [build(each, tmp_path_factory.mktemp("wheel")) for each in (released_checkout(release), ROOT)]
 
 
 @pytest.fixture
@@ -132,3 +137,33 @@ def test_queued_suspended_and_running_work_goes_on_after_an_upgrade(soak, wheels
         assert ann.read("opened", run=run) == [[[shop, sum(range(shop, 300, 3)) * factor] for shop in range(3)]]
     soak.finish()
     assert soak.ledger.violations == []
+
+
+def transcript(release, wheels, home, ports):
+    """What the release's script prints after these wheels were installed in turn. The first makes the data folder."""
+    project = shutil.copytree(Path(__file__).with_name("programs") / "scripts", home / "project")
+    shutil.copy(ROOT / "examples" / "greeter.py", project)
+    venv = install(wheels[0], home / "venv")
+    env = {"HOME": str(home), "PATH": f"{venv}/bin{os.pathsep}{os.defpath}", "DO_NOT_TRACK": "1"}
+    env |= {"WINGBEAT_PORT": str(ports()), "WINGBEAT_APPS_PORT": str(ports())}
+
+    def bash(*arguments):
+        done = subprocess.run(["bash", *arguments], cwd=project, env=env, text=True, capture_output=True, timeout=900)
+        print(done.stdout, done.stderr)
+        return done
+
+    try:
+        assert bash("-c", "wingbeat up --detach && wingbeat stop").returncode == 0
+        for wheel in wheels[1:]:
+            install(wheel, venv)
+        done = bash(f"{release}.sh")
+        assert done.returncode == 0 and 'File "<string>"' not in done.stderr, "a field is missing"
+        return done.stdout.splitlines()
+    finally:
+        bash("-c", "wingbeat stop")
+
+
+def test_a_script_of_a_release_keeps_its_exit_codes_and_fields(release, wheels, tmp_path, unused_tcp_port_factory):
+    before = transcript(release, wheels[:1], tmp_path / "before", unused_tcp_port_factory)
+    assert {line.split()[0] for line in before if " <- " in line} == {"0", "1", "2", "3"}
+    assert transcript(release, wheels, tmp_path / "after", unused_tcp_port_factory) == before
