@@ -286,7 +286,8 @@ async def test_a_task_that_no_server_comes_back_for_is_ended_and_the_next_server
     await first.stop(keep=True)
     await until(lambda: not folders.alive())
     async with folders.running() as later:
-        assert (await later.observe("t1")).state in (ProcessState.EXITED, ProcessState.LOST)
+        # The zygote may not have recorded the exit yet.
+        assert (await ended(later, "t1")).state in (ProcessState.EXITED, ProcessState.LOST)
     assert ("system", "terminated because no server reconnected") in folders.log("t1")
     # Its zygote ends by itself too, in its own time.
     await until(lambda: not folders.processes())
