@@ -41,7 +41,7 @@ def _row(each: dict[str, Any], percents: dict[int, int]) -> tuple[str, ...]:
         str(number),
         f"{percents.get(number, 0)} %",
         *traffic,
-        f"{starts:,} (mean {span_words(each['cold_start_seconds'] * 1000 / 1000)})" if starts else "0",
+        f"{starts:,} (mean {span_words(each['cold_start_seconds'])})" if starts else "0",
         UNKNOWN if memory is None else size_text(memory),
         _counts(each["restarts"]),
     )
