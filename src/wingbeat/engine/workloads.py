@@ -64,6 +64,11 @@ class Workload(msgspec.Struct):
 
 
 class Workloads:
+    """Finds an action's plugin, builds its context, and calls it with a timeout.
+
+    `handle` returns a valid transition whatever the plugin returns or raises. Nothing here is stored: a new engine
+    only reports a current outage of the storage once more."""
+
     def __init__(
         self,
         registry: PluginRegistry,

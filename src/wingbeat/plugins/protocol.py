@@ -92,7 +92,8 @@ class Plugin(Protocol):
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         """Reconcile the attempt once: observe it, take at most one idempotent step, and return its status. An exception
-        counts as a system failure, except PermanentPluginError, which fails the action without a retry."""
+        counts as a system failure, except PermanentPluginError, which fails the action without a retry, and an outage
+        of the storage, for which the action waits."""
 
     async def abort(self, context: TaskExecutionContext) -> None:
         """Terminate the attempt's work, and return once it has stopped. Must be idempotent."""
