@@ -178,6 +178,13 @@ async def test_a_duration_is_shown_in_its_largest_units_and_found_in_any(served)
         assert (await get(served, "input-search", run=run.run, search=search))["actions"] == [], search
 
 
+async def test_a_lookup_that_waits_for_the_storage_is_no_cache_miss(served):
+    await finished(served, "first", n=1)
+    root = await served.make.root("second", at=2, input_uri=await served.make.inputs("second", n=1))
+    await served.make.go(root, P.WAITING_FOR_RESOURCES, at=2, cache_status=CacheStatus.LOOKUP_FAILURE)
+    assert (await get(served, "cache-miss", run="second"))["reason"] == ""
+
+
 async def test_a_cache_miss_is_explained_by_earlier_runs_only(served):
     await finished(served, "first", n=1)
     await finished(served, "second", at=2, n=2)
