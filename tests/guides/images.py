@@ -22,7 +22,7 @@ from . import official_python
 from .official_python import made
 
 ROOT = Path(__file__).parents[2]
-RELEASES = ("0.1.0.post1", "0.2.0", "0.3.0")
+RELEASES = ("0.1.0.post1", "0.2.0", "0.3.0", "0.4.0")
 RELEASED_IMAGES = {release: f"registry.example.com:5000/wingbeat:{release}" for release in RELEASES}
 APP_IMAGE = "dev.local/apps:1"
 """The SDK's default image with `APP_PACKAGES`. The files in programs/ name it."""
