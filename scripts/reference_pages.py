@@ -1,4 +1,4 @@
-"""Generates the CLI, settings, phase and SDK references from the source. `make docs` runs it."""
+"""Generates the CLI, settings and phase references from the source. `make docs` runs it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from wingbeat.cli.root import cli
 from wingbeat.cli.settings_help import default_text
 from wingbeat.engine.transitions import STEPS
 from wingbeat.plugins.pod import PodSettings
-from wingbeat.sdk.internals import FEATURES
 from wingbeat.server.config.fields import REQUIRED
 from wingbeat.server.config.settings import Settings
 
@@ -35,19 +34,11 @@ Every command accepts `--help`, and `wingbeat up --help-all` lists every setting
 3 if no server is running, and 4 if [another installation owns the data](../operations/ownership.md).
 For the SDK's commands, see `flyte --help`.
 
-Options that a subcommand shares with its group are listed under the group. These are common to many commands:"""
+A subcommand also takes the options of its group. The options after *Also* are [settings](settings.md),
+or one of these:"""
 
 COMMON_USES = 5
 """An option that so many commands list with the same text is described once."""
-
-SDK = """\
-# SDK-dependent features
-
-These features use internals of the Flyte SDK, which any release may change. Wingbeat checks their names, signatures
-and kinds (function, coroutine function, `syncify` wrapper, property or attribute) in each Python environment before
-it uses them. `wingbeat doctor` shows the result for the task Python and for each built environment,
-except container images. [`internals.py`](../../src/wingbeat/sdk/internals.py) lists the members that
-each feature uses."""
 
 SETTINGS = """\
 # Settings
@@ -69,7 +60,9 @@ queues:
 - Durations are seconds, or have a unit: `90s`, `10m`, `1h30m`, `30d`. Write months as days.
 - Sizes are bytes, or have a unit: `512MiB`, `8GiB`.
 - Lists are comma-separated. The file also accepts YAML lists, and mappings for `NAME=VALUE` lists.
-- Ambiguous values are rejected, such as `keep_runs: yes`, the duration `6M`, `memory: 8` or a duplicate key."""
+- Ambiguous values are rejected, such as `keep_runs: yes`, the duration `6M`, `memory: 8` or a duplicate key.
+- Where a default is that of "a new installation",
+  [an upgraded one keeps the old value](../operations/upgrade.md#defaults-that-an-upgrade-keeps)."""
 
 PHASES = """\
 # Action phases
@@ -106,11 +99,6 @@ def options(command: click.Command) -> list[click.Option]:
     return [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
 
 
-def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    lines = ["| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |" for row in (head, *rows)]
-    return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]])
-
-
 def is_setting(option: click.Option) -> bool:
     """Whether the option was made from a field of `Settings`, rather than merely named like one."""
     field = Settings.model_fields.get(option.name or "")
@@ -143,8 +131,15 @@ def option_row(option: click.Option) -> tuple[str, str, str]:
     return signature(option), default(option), " ".join((option.help or "").split())
 
 
-def option_table(rows: Iterable[Sequence[str]]) -> str:
-    return table(("Option", "Default", "Description"), rows)
+def option_list(rows: Iterable[tuple[str, str, str]]) -> str:
+    lines = []
+    for name, value, text in rows:
+        if value.startswith("Required"):
+            text += f" {value}."
+        elif value and "Default:" not in text:
+            text += f" Default: {value}."
+        lines.append(f"- {name}: {text}")
+    return "\n".join(lines)
 
 
 def is_shared(option: click.Option) -> bool:
@@ -169,11 +164,12 @@ def cli_page() -> Iterator[str]:
     uses = Counter(option_row(each) for path in by_path for each in listed_options(path, by_path))
     settings = {option_row(each) for command in by_path.values() for each in options(command) if is_shared(each)}
     common = [row for row, count in uses.items() if count >= COMMON_USES and row not in settings]
-    yield option_table(common)
+    yield option_list(common)
     for path, command in by_path.items():
         yield f"{'#' * len(path.split())} {path}"
         if any(isinstance(each, click.Argument) for each in command.params):
-            yield f"`{' '.join([path, *command.collect_usage_pieces(click.Context(command))])}`"
+            arguments = command.collect_usage_pieces(click.Context(command))[1:]
+            yield f"Arguments: `{' '.join(arguments)}`"
         for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
             # Click marks a preformatted paragraph with a backspace.
             yield f"```text{paragraph[1:]}\n```" if paragraph.startswith("\b") else paragraph
@@ -184,13 +180,11 @@ def cli_page() -> Iterator[str]:
         shared = [each for each in listed if is_shared(each)]
         usual = [each for each in listed if option_row(each) in common]
         if own := [each for each in listed if each not in shared + usual]:
-            yield option_table(map(option_row, own))
-        if usual:
-            yield f"[Common](#cli-reference): {flags(usual)}."
+            yield option_list(map(option_row, own))
         if {each.name for each in shared} >= set(Settings.model_fields):
-            yield "Accepts all [settings](settings.md)."
-        elif shared:
-            yield f"[Settings](settings.md): {flags(shared)}."
+            yield f"Also: {flags(usual)} and every setting."
+        elif usual or shared:
+            yield f"Also: {flags(usual + shared)}."
 
 
 def setting_defaults(name: str, servers: Sequence[str]) -> str:
@@ -207,7 +201,7 @@ def setting_defaults(name: str, servers: Sequence[str]) -> str:
 def settings_page() -> Iterator[str]:
     yield SETTINGS
     by_path = dict(commands())
-    sections: dict[str, list[tuple[str, ...]]] = {}
+    sections: dict[str, list[tuple[str, str, str]]] = {}
     for name, option in {each.name or "": each for path in SERVERS for each in options(by_path[path])}.items():
         servers = [path.split()[1] for path in SERVERS if name in (each.name for each in by_path[path].params)]
         row = option_row(option)
@@ -216,7 +210,7 @@ def settings_page() -> Iterator[str]:
         sections.setdefault(", ".join(servers), []).append(row)
     for title, rows in sections.items():
         yield f"## wingbeat {title}"
-        yield option_table(rows)
+        yield option_list(rows)
     yield "## Pod settings"
     yield "The keys of the [`--pods` file](../kubernetes/pods.md), with their defaults:"
     defaults = msgspec.to_builtins(PodSettings())
@@ -233,16 +227,10 @@ def phases_page() -> Iterator[str]:
     yield "\n    ".join(["```mermaid\nstateDiagram-v2", "direction LR", *dict.fromkeys(edges)]) + "\n```"
 
 
-def sdk_page() -> Iterator[str]:
-    yield SDK
-    yield table(("Feature", "If the SDK does not fit"), ((name, each.without) for name, each in FEATURES.items()))
-
-
 PAGES: dict[str, Callable[[], Iterator[str]]] = {
     "cli.md": cli_page,
     "settings.md": settings_page,
     "phases.md": phases_page,
-    "sdk.md": sdk_page,
 }
 
 

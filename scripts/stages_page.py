@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
 
 from ci.table import Stage, load
@@ -14,11 +15,10 @@ TEXT = """\
 # Test stages
 
 [Testing](testing.md) shows how to run them. [`.ci/stages.toml`](../../.ci/stages.toml) also has each stage's commands,
-the paths that it guards, and what each need means.
+what it needs, and the paths that it guards.
 
-The seconds are those that `.ci/run` printed on two cores of an Intel Xeon at 2 GHz, with Python 3.11.7 and the needed
-programs cached; the stages with CPU seconds ran on a faster AMD EPYC.
-Another stage ran at the same time, so a stage alone is faster. Some figures are sums of commands that were timed apart.
+The minutes are those that `.ci/run` took on two cores (AMD EPYC or Intel Xeon), with the needed programs cached
+and another stage running.
 
 ## The gate
 
@@ -44,12 +44,12 @@ They run only when they are named.
 
 
 def _row(stage: Stage) -> str:
-    times = f"{stage.seconds or 'not measured'} | {stage.cpu_seconds or ''}"
-    return f"| `{stage.name}` | {times} | {stage.about} | {', '.join(need.name for need in stage.needs)} |"
+    minutes = math.ceil(stage.seconds / 60) or "unknown"
+    return f"| `{stage.name}` | {minutes} | {stage.about} |"
 
 
 def _table(stages: list[Stage]) -> str:
-    heading = ["| Stage | Seconds | CPU seconds | What it checks | Needs |", "|---|---|---|---|---|"]
+    heading = ["| Stage | Minutes | What it checks |", "|---|---|---|"]
     return "\n".join([*heading, *map(_row, stages)])
 
 

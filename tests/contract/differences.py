@@ -25,7 +25,10 @@ DIFFERENCES = {
 
 def page():
     """The page's text with the current table."""
-    rows = [("Back end", *QUESTIONS.values()), *((name, *values) for name, values in DIFFERENCES.items())]
+    alike = {}
+    for name, values in DIFFERENCES.items():
+        alike.setdefault(values, []).append(name)
+    rows = [("Back end", *QUESTIONS.values()), *((", ".join(names), *values) for values, names in alike.items())]
     lines = [f"| {' | '.join(row)} |\n" for row in rows]
     lines.insert(1, "|---" * len(rows[0]) + "|\n")
     text, count = re.subn(r"(?m)^\| Back end \|.*\n(\|.*\n)*", lambda _: "".join(lines), PAGE.read_text())

@@ -1,5 +1,5 @@
 #!/bin/bash
-# A real Slurm cluster for tests, in namespaces on one machine. Run as root; see docs/development/testing.md.
+# A real Slurm cluster for tests, in namespaces on one machine. Run as root; see tests/README.md.
 set -euo pipefail
 shopt -s nullglob
 

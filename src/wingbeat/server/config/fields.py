@@ -168,8 +168,8 @@ class ControlPlaneFields:
     trigger_state: Literal["auto", "keep", "overwrite"] = Field(
         "auto",
         description="What a deployment does to a trigger that was activated or deactivated by hand. keep: nothing, "
-        "unless it changes `auto_activate`. overwrite: it restores `auto_activate`, as Flyte does. auto: keep, but "
-        "overwrite in an installation from release 0.2 or earlier.",
+        "unless it changes `auto_activate`. overwrite: it restores `auto_activate`, as Flyte does. auto: keep in "
+        "a new installation.",
     )
     deliveries: Annotated[Links, checked(quantities.parse_deliveries)] = Field(
         (),
@@ -199,8 +199,7 @@ class ControlPlaneFields:
     )
     keep_audit: Seconds | None = Field(
         None,
-        description="Retention period of the audit log. 0: forever. Default: 365d, but forever in an installation "
-        "from release 0.2 or earlier.",
+        description="Retention period of the audit log. 0: forever. Default: 365d in a new installation.",
     )
 
     @field_validator("domains")
@@ -236,7 +235,7 @@ class MachineFields:
     follow_flyte: Literal["auto", "on", "off"] = Field(
         "auto",
         description="Whether commands about runs, triggers and apps take their server, project and domain from the "
-        "configuration of `flyte`. auto: on, but off for a data folder from release 0.3 or earlier.",
+        "configuration of `flyte`. auto: on in a new installation.",
     )
     share: Annotated[Items, checked(parse_paths)] = Field(
         (),
@@ -252,8 +251,7 @@ class MachineFields:
     )
     memory_limits: Literal["auto", "cgroup", "watchdog", "off"] = Field(
         "auto",
-        description="How a task's memory limit is enforced. auto: with cgroups where available, but not in a unit "
-        "of the user's systemd manager if the data folder is from release 0.4 or earlier.",
+        description="How a task's memory limit is enforced. auto: in a new installation, with cgroups where available.",
     )
     systemd_scope: bool = Field(
         True,
@@ -276,7 +274,7 @@ class MachineFields:
     preload_libraries: Literal["auto", "all", "tested"] = Field(
         "auto",
         description="Which libraries `auto_preload` covers: `all` that pass a trial import, or only those `tested` "
-        "with Wingbeat. `auto` is `tested`, except in a data folder created by release 0.2.0.",
+        "with Wingbeat. auto: tested in a new installation.",
     )
     pass_env: Names = Field(
         (),
@@ -310,7 +308,7 @@ class MachineFields:
     cache_disk: Size | None = Field(
         None,
         description="Maximum size of each project's download caches in sandboxes; 0 for no limit. Default: a quarter "
-        "of the disk, but no limit in an installation from release 0.2 or earlier.",
+        "of the disk in a new installation.",
     )
     zygote_idle: Seconds = Field(600.0, description="Idle timeout of an environment's warm process.")
     log_limit: Size = Field(64 << 20, description="Maximum log size kept per attempt.")
@@ -339,7 +337,7 @@ class MachineFields:
     apps_preflights: Literal["auto", "on", "off"] = Field(
         "auto",
         description="Whether CORS preflights reach a protected app without a key, unless it sets "
-        "`WINGBEAT_CORS_PREFLIGHTS`. auto: on, but off in an installation from release 0.3 or earlier.",
+        "`WINGBEAT_CORS_PREFLIGHTS`. auto: on in a new installation.",
     )
     apps_certificate: str = Field(
         "",
@@ -417,14 +415,13 @@ class ServeFields:
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
     apps_memory_limits: Literal["auto", "on", "off"] = Field(
         "auto",
-        description="Whether an app's memory request is also its limit, unless it sets one. auto: on, but off in an "
-        "installation from release 0.4 or earlier.",
+        description="Whether an app's memory request is also its limit, unless it sets one. auto: on in a new "
+        "installation.",
     )
     apps_forwarding_headers: Literal["auto", "strip", "last", "keep"] = Field(
         "auto",
         description="What the app gateway does with `X-Forwarded-For`, `X-Real-IP` and similar headers. last: apps get "
-        "only the last entry of `X-Forwarded-For`. auto: strip, but keep in an installation from release 0.4 or "
-        "earlier.",
+        "only the last entry of `X-Forwarded-For`. auto: strip in a new installation.",
     )
     apps_gateway_port: Port = Field(
         0, description="Port of the app gateway, behind the Service `wingbeat-apps`. 0: Knative publishes apps itself."

@@ -72,7 +72,7 @@ class SlurmFields:
     slurm_max_jobs: int = Field(1000, ge=1, description="Pending and running jobs, not counting waiting parents.")
     slurm_quotas: Literal["auto", "on", "off"] = Field(
         "auto",
-        description="Whether `quotas` apply to jobs. auto: on, but off if 0.3.0 or earlier ran this installation.",
+        description="Whether `quotas` apply to jobs. auto: on in a new installation.",
     )
     slurm_connect_timeout: Seconds = Field(
         120.0, ge=1, description="How long a new job tries to reach the server before it exits."
