@@ -1,10 +1,13 @@
 """A stop ends every replica, a start restores what served, and the status says what is true."""
 
+import contextlib
 import json
 import signal
 import socket
 
+import httpx
 import pytest
+from tests.support.waiting import until
 
 from .back_ends import PATIENCE, Knative
 from .conftest import on
@@ -30,6 +33,24 @@ def test_a_start_after_a_failed_rollout_restores_the_revision_that_served(deploy
     started = app.command("start", app.name, check=False)
     assert started.code == 1 and "revision 1 keeps serving" in started.flat, started.text
     assert (app.status()["replicas"], traffic(app), app.get()["version"]) == (1, {1: 100}, 1)
+
+
+@pytest.mark.parametrize("way", ["start", "deploy"])
+def test_a_start_after_a_successful_rollout_never_answers_with_the_replaced_revision(deploy, way):
+    app, second = deploy(), {"version": 2, "env": {"MODE": "slow"}}
+    app.deploy(**second)
+    stop(app)
+    if way == "start":
+        app.back_end.server.flyte("update", "app", app.name, "--activate")
+    else:
+        app.deploy(**second, wait=False)
+
+    def first_answer():
+        with contextlib.suppress(httpx.TransportError), app.client() as client:
+            response = client.get("/who")
+            return response.is_success and response.json()["version"]
+
+    assert until(first_answer, PATIENCE, "the app answers", 0.1) == 2
 
 
 def test_a_stop_ends_the_replicas_of_a_split_and_a_start_restores_it_with_its_tags(deploy):

@@ -2,7 +2,7 @@
 
 MODE is `serial` for one request at a time, or `unloadable` for a server that opens its port before its code fails.
 It exits at once in the mode `crashing`, or if nothing listens at the address DATABASE. `hanging` never listens.
-`greedy` takes more memory than it has requested.
+`greedy` takes more memory than it has requested, and `slow` needs four seconds to start.
 """
 
 import base64
@@ -90,6 +90,8 @@ def shut_down(*_):
 signal.signal(signal.SIGTERM, shut_down)
 if MODE == "crashing":
     sys.exit("it cannot start")
+if MODE == "slow":
+    time.sleep(4)
 if MODE == "greedy":
     ballast = b"x" * 2**30
 while MODE == "hanging":

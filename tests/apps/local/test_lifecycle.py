@@ -69,6 +69,20 @@ async def test_a_stopped_app_has_no_replicas_and_no_request_wakes_it_until_it_is
         assert (await house.plane.ask()).startswith("hello ")
 
 
+async def test_a_start_does_not_bring_back_the_fallback_of_a_finished_rollout(house):
+    async with house.open() as backend:
+        await backend.apply(revision())
+        await house.ready()
+        await backend.apply(revision(2, env={"SAYS": "second"}, fallback=revision()))
+        await house.ready(2)
+        await backend.stop(HELLO)
+        await house.seen(lambda seen: not seen.replicas)
+        await backend.apply(revision(2, env={"SAYS": "second"}))
+        seen = await house.seen(lambda seen: seen.replicas)
+        assert [replica.revision for replica in seen.replicas] == [2]
+        assert (await house.plane.ask()).startswith("second ")
+
+
 async def test_a_deleted_app_leaves_nothing(house: House) -> None:
     async with house.open() as backend:
         await backend.apply(revision())

@@ -27,6 +27,8 @@ def reached_like(old: Revision, new: Revision) -> Revision:
         timeouts=new.timeouts,
         shares=new.shares,
         others=new.others,
+        fallback=new.fallback,
+        restart=new.restart,
     )
 
 

@@ -132,7 +132,7 @@ class Supervisor:
         if state.serving is not None:  # Keys belong to the app, whichever revision serves.
             state.serving = msgspec.structs.replace(state.serving, keys=revision.keys)
         if known and state.wanted is not None:
-            revision = msgspec.structs.replace(reached_like(state.wanted, revision), restart=revision.restart)
+            revision = reached_like(state.wanted, revision)
         if state.serving is not None and state.serving.number == revision.number:
             state.serving = revision
         state.wanted = revision
