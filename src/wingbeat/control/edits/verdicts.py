@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+PICKLE_CHANGED = "the pickled bundle changed"
+
 VARIABLES = "os.environ"
 """Among the locations of an `Access`: whatever an environment variable names."""
 COMPUTED = "a computed path"

@@ -22,7 +22,7 @@ from typing import IO, Any, NamedTuple
 
 from wingbeat.control.edits.comparison import compare
 from wingbeat.control.edits.program import LINK, Bundle
-from wingbeat.control.edits.verdicts import Edits, Verdict, encode
+from wingbeat.control.edits.verdicts import PICKLE_CHANGED, Edits, Verdict, encode
 
 OUT_OF_MEMORY = 12
 """An exit status."""
@@ -75,7 +75,7 @@ def results(request: Request, stream: IO[bytes]) -> Iterator[Edits]:
         yield Edits(Verdict())
         yield compare(old, new)
     elif any(pickled for _, pickled in request.objects):
-        yield Edits(Verdict.of_all("the pickled bundle changed"))
+        yield Edits(Verdict.of_all(PICKLE_CHANGED))
     elif any(path.endswith(".py") and not each.sources for each in bundles for path in each.data):
         yield Edits.not_compared(f"a code bundle has more than {request.limits.source / 2**20:g} MiB of Python source")
     else:

@@ -13,7 +13,7 @@ from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.data.code import code_of
 from wingbeat.control.data.specs import Specs
-from wingbeat.control.edits.verdicts import Access
+from wingbeat.control.edits.verdicts import PICKLE_CHANGED, Access
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.counterparts import Match
 from wingbeat.control.workflow.outside_data import (
@@ -129,8 +129,10 @@ class Planner:
         """The last call of a name that runs, follows one that does, or has a changed parent; and whether it runs."""
         self._cached: dict[str, None] = {}
         """The cached tasks that are not reused, other than by request."""
+        self._pickled: dict[str, None] = {}
+        """The tasks that run only if their own pickle has changed, which the SDK makes when they are called."""
         self._oldest: ActionRecord | None = None
-        """Of the actions that computed a reusable result."""
+        """Of the actions that computed a result which may be reused."""
 
     async def plan(self, spec: bytes, chain: list[RunId], outside_files: Mapping[str, dt.datetime]) -> RecoveryPlan:
         """`spec` is the root's TaskSpec, and `chain` the runs that it recovers. `outside_files` are files of the
@@ -173,6 +175,9 @@ class Planner:
                 self._run[call.old.name, decision.reason, await self._override(parent, call, decision)] += 1
                 if call.origin.cache_status in (CacheStatus.HIT, CacheStatus.POPULATED) and decision.overridable:
                     self._cached[call.old.name] = None
+                if decision.reason == PICKLE_CHANGED and call.old.action_type == ActionType.TASK:
+                    self._pickled[call.old.name] = None
+                    self._may_reuse(call)
                 await self._will_run(parent, call)
             else:
                 await self._will_reuse(parent, call, decision)
@@ -322,6 +327,9 @@ class Planner:
                 parent.reused.setdefault(each.old.name, call)
             if earlier not in ("", name):
                 self._reused_after.setdefault(earlier, {})[each.old.name] = None
+        self._may_reuse(call)
+
+    def _may_reuse(self, call: _Call) -> None:
         if self._oldest is None or call.origin.created_at < self._oldest.created_at:
             self._oldest = call.origin
 
@@ -455,6 +463,11 @@ class Planner:
         if self._reusable and await staleness.same_inputs(old, self._root) is False:
             notes.append(
                 f"the inputs differ from those of run {old.id.run}, so each call that gets new inputs will run"
+            )
+        if self._pickled:
+            notes.append(
+                f"a task is pickled when it is called, so {quoted(self._pickled)} may still be reused: if its own "
+                "pickle has not changed"
             )
         if self._cached and not plan_of(self._root.run_spec).overwrites_cache:
             notes.append(

@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import is_dataclass
 from itertools import chain, islice
 from pathlib import Path
+from types import FunctionType, ModuleType
 
 SCANNED_FILES = 50_000
 REPORTED_FILES = 200
@@ -47,7 +48,8 @@ def outside_files(root: Path, bundled: Collection[Path], inputs: Iterable[object
         if path not in inside:
             for name in _names_of(path, project):
                 by_name[name].append(path)
-    found = set(islice(_named_by(inputs), SCANNED_FILES)) - inside
+    used = _named_by(inputs) if inside else chain(_modules_of_notebook(), _named_by(inputs))
+    found = set(islice(used, SCANNED_FILES)) - inside
     pending = [*inside, *found]
     while pending:
         text = _source_of(pending.pop())
@@ -69,14 +71,32 @@ def _files_elsewhere(bundled: Iterable[Path]) -> Iterator[Path]:
     for text in map(_source_of, bundled):
         paths.update(_ABSOLUTE_PATH.findall(text))
         packages.update(_PACKAGE.findall(text))
+    yield from _editable_files(packages)
+    for path in sorted(paths):
+        yield from islice(_named_by([path]), SCANNED_FILES // 20)
+
+
+def _editable_files(packages: set[str]) -> Iterator[Path]:
     for name in sorted(packages - sys.stdlib_module_names):
         with contextlib.suppress(ImportError, ValueError):
             spec = importlib.util.find_spec(name)
             if spec and spec.origin and spec.has_location and "-packages/" not in spec.origin:
                 origin = Path(spec.origin).resolve()
                 yield from _files_in(origin.parent) if spec.submodule_search_locations else [origin]
-    for path in sorted(paths):
-        yield from islice(_named_by([path]), SCANNED_FILES // 20)
+
+
+def _modules_of_notebook() -> Iterator[Path]:
+    """Pickled code has no source files, and refers by name to what the notebook has imported."""
+    names = set()
+    for value in list(vars(sys.modules["__main__"]).values()):
+        if isinstance(value, ModuleType):
+            names.add(value.__name__)
+        else:
+            names.add((value if isinstance(value, (type, FunctionType)) else type(value)).__module__)
+    cloudpickle = sys.modules.get("cloudpickle")
+    in_pickle = {"__main__", *(cloudpickle.list_registry_pickle_by_value() if cloudpickle else ())}
+    packages = {name.partition(".")[0] for name in names if isinstance(name, str)}
+    return (path for path in _editable_files(packages - in_pickle) if path.suffix == ".py")
 
 
 def _named_by(values: Iterable[object]) -> Iterator[Path]:
