@@ -1,7 +1,9 @@
 """`wingbeat run --recover` prints its plan first, with the real SDK and one server."""
 
 import json
+import re
 import subprocess
+import sys
 import time
 import venv
 from collections.abc import Iterator
@@ -205,3 +207,39 @@ async def main() -> int:
         assert project.shell(f"{flyte} {verb}").code == 0
     (warning,) = run("--recover rotated --dry-run", "main", source)["warnings"]
     assert "'ROTATED' changed" in warning and "`query`" in warning
+
+
+def test_a_notebooks_plan_says_what_may_be_reused_and_warns_of_an_edited_library(project, tmp_path):
+    program = Path(__file__).with_name("programs") / "notebook_recovery.py"
+    config = project.data / "flyte.yaml"
+    done = project.shell(f"env FLYTECTL_CONFIG={config} {sys.executable} {program} {tmp_path}", timeout=600)
+    assert re.findall(r"result (\d+)", done.out) == ["19", "7"], done.text
+    reusing, rerunning = done.err.split("Plan for recovering")[1:]
+    assert "`load` may still be reused" in reusing and "rates.py changed since run" in reusing
+    assert "may still be reused" not in rerunning and "Warning" not in rerunning
+
+
+UNBUNDLED = """
+import pathlib, subprocess
+import flyte
+
+env = flyte.TaskEnvironment("unbundled")
+
+
+@env.task
+def main(case: str) -> str:
+    if case == "program":
+        subprocess.run(["absent.sh"])
+    path = {"beside": pathlib.Path(__file__).parent / "sales.csv", "relative": "sales.csv"}.get(case, "/absent.csv")
+    return open(path).read()
+"""
+
+
+@pytest.mark.parametrize("case", ["beside", "relative", "absolute", "program"])
+def test_a_missing_file_of_the_project_names_the_way_to_bundle_it(run, tmp_path, case):
+    (tmp_path / "sales.csv").write_text("sold")
+    bundled = case in ("beside", "relative")
+    assert ("include=[...]" in run("", f"main --case {case}", UNBUNDLED)["failures"][0]["traceback"]) == bundled
+    if bundled:
+        fixed = UNBUNDLED.replace('"unbundled"', '"unbundled", include=["sales.csv"]')
+        assert run("", f"main --case {case}", fixed)["outputs"] == {"o0": "sold"}

@@ -76,12 +76,11 @@ def load(tmp_path, monkeypatch):
     [
         (b"cjmespath.parser\nNewer\n.", "AttributeError", JMESPATH),
         (b"cjmespath.newer\nNewer\n.", "ModuleNotFoundError", JMESPATH),
-        (b"cabsent.frames\nFrame\n.", "ModuleNotFoundError", "no absent"),
         (b"cyaml\nsafe_load\n(V[\ntR.", "ParserError", f"PyYAML {version('PyYAML')}"),
         (b"cjmespath.parser\nParser\n(I1\nI2\nI3\ntR.", "TypeError", JMESPATH),
         (b"\x80\x63.", "ValueError", ""),
     ],
-    ids=["attribute", "submodule", "package", "library code", "signature", "protocol"],
+    ids=["attribute", "submodule", "library code", "signature", "protocol"],
 )
 def test_the_error_keeps_its_code_and_names_the_library(load, content, code, named):
     with pytest.raises(Exception, match=PICKLED) as caught:
@@ -90,6 +89,13 @@ def test_the_error_keeps_its_code_and_names_the_library(load, content, code, nam
     assert type(caught.value).__name__ == code and str(caught.value.__cause__) in message
     assert f"({', '.join(filter(None, (named, f'Python {platform.python_version()}')))})" in message
     assert message.count(PICKLED) == 1
+
+
+def test_a_missing_package_may_be_the_users_own_module(load):
+    with pytest.raises(Exception, match=PICKLED) as caught:
+        load(b"cabsent.frames\nFrame\n.")
+    assert type(caught.value).__name__ == "ModuleNotFoundError"
+    assert "cloudpickle.register_pickle_by_value(absent)" in str(caught.value)
 
 
 @pytest.mark.usefixtures("starts_processes")

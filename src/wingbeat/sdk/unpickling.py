@@ -23,6 +23,7 @@ _UNPICKLERS = {program: (module, names[1]) for program, (module, names) in LOADE
 NEEDS = {program: f"def {module}:{name}(code_bundle)" for program, (module, name) in _UNPICKLERS.items()}
 _MODULE = re.compile(r"\b(?:module|from) '([\w.]+)'")
 _MAX_LIBRARIES = 6
+NOT_LOADED = "the client pickled this code"
 
 
 def install(program: str) -> None:
@@ -51,15 +52,18 @@ def install(program: str) -> None:
 
 def _explain(error: Exception, loader: str, code_bundle: Any) -> str:
     """Summaries show the first line and an app's status the last ones, so both name the versions."""
-    libraries: list[str] = []
     if isinstance(error, ModuleNotFoundError) and error.name and "." not in error.name:
-        libraries.append(f"no {error.name}")
+        return (
+            f"{NOT_LOADED}, and the image cannot load it: {error}\n"
+            f"Add the package of {error.name} to the image. If it is your own module, first call "
+            f"cloudpickle.register_pickle_by_value({error.name}) in the notebook."
+        )
+    libraries: list[str] = []
     with contextlib.suppress(Exception):  # Damaged metadata must not hide the error.
-        libraries += _versions(_blamed(error, loader))
-        libraries = libraries or _versions(_referenced(code_bundle.downloaded_path))
+        libraries = _versions(_blamed(error, loader)) or _versions(_referenced(code_bundle.downloaded_path))
     found = ", ".join([*libraries[:_MAX_LIBRARIES], f"Python {platform.python_version()}"])
     return (
-        f"the client pickled this code, and the image ({found}) cannot load it: {error}\n"
+        f"{NOT_LOADED}, and the image ({found}) cannot load it: {error}\n"
         f"The image has {found}. Use the same versions in the client and the image, for example with "
         ".with_pip_packages('NAME==VERSION'), or run the code from a file instead of a notebook."
     )

@@ -25,6 +25,7 @@ from wingbeat.resources.caps import CAP_RESOURCES
 from wingbeat.sdk.following.responses import Data, Ending, FailedTask
 from wingbeat.server.console import literals, words
 from wingbeat.server.console.masking import Mask, RunMasks
+from wingbeat.server.console.missing_code import advice_for, missing_module
 from wingbeat.server.console.query import ActionQuery
 from wingbeat.server.console.stored_values import Loader, Unreadable, load_inputs, load_outputs
 from wingbeat.server.console.story import History, build_story
@@ -166,7 +167,8 @@ def _traceback(error: ErrorInfo, why: str) -> str:
         text = f"{error.code}: {text}" if error.code and not text.startswith(error.code) else text
     if len(text) > MAX_ERROR:
         text = f"{text[: MAX_ERROR // 2]}\n…\n{text[-MAX_ERROR // 2 :]}"
-    return f"{text}\n\n{why}" if error.code == "ModuleNotFoundError" and why not in text else text
+    advice = advice_for(error)
+    return f"{text}\n\n{why if missing_module(error) else advice}" if advice and why not in text else text
 
 
 async def _data(load: Loader, storage: Storage, record: ActionRecord, mask: Mask) -> Data:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime as dt
-import re
 from collections.abc import Mapping, Sequence
 
 import msgspec
@@ -13,6 +12,7 @@ from wingbeat.resources.event_data import ReplayDifference, Retry, SystemFailure
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.sdk.commands import command_line
 from wingbeat.server.console.jobs import Job
+from wingbeat.server.console.missing_code import advice_for, full_text, missing_module
 from wingbeat.server.console.words import (
     cache_words,
     error_line,
@@ -26,7 +26,6 @@ from wingbeat.server.console.words import (
 
 SHOWN_CHILDREN = 5
 CHILD_LIMIT_VARIABLE = "_F_P_CNC"
-_MISSING_MODULE = re.compile(r"No module named '(\w+(?:\.\w+)*)'(?!;)")
 WAITING = (ActionPhase.WAITING_FOR_RESOURCES, ActionPhase.QUEUED)
 _FAILED = (ActionPhase.FAILED, ActionPhase.TIMED_OUT)
 _SUCCEEDED = (ActionPhase.SUCCEEDED, ActionPhase.RECOVERED)
@@ -141,33 +140,17 @@ def _lines(record: ActionRecord, attempts: Sequence[AttemptRecord]) -> list[Line
 
 
 def _error(error: ErrorInfo) -> str:
-    if missing := _missing_module(error):
+    if missing := missing_module(error):
         return f"ModuleNotFoundError: No module named {missing!r}"
-    code, line = error_line(ErrorInfo(message=_full_text(error), code=error.code))
+    code, line = error_line(ErrorInfo(message=full_text(error), code=error.code))
     return f"{code}: {line}" if code else line
-
-
-def _full_text(error: ErrorInfo) -> str:
-    return f"{error.message}\n\n{error.traceback}" if error.traceback else error.message
-
-
-def _missing_module(error: ErrorInfo) -> str:
-    """The SDK puts the name in the middle of a long report."""
-    found = _MISSING_MODULE.findall(_full_text(error)) if error.code == "ModuleNotFoundError" else []
-    return found[-1] if found else ""
 
 
 def _why(action: History, counts: Mapping[ActionPhase, int], now: dt.datetime) -> str:
     record = action.record
     if record.phase in _FAILED:
         error = record.error or ErrorInfo("the action failed without reporting an error")
-        if not _missing_module(error):
-            return _error(error)
-        # A module's name is often not its package's, so none is suggested.
-        return (
-            f"{_error(error)}. Add its package to the task's image with .with_pip_packages(...); "
-            "if it is your own code, bundle it with --copy-style all"
-        )
+        return ". ".join(filter(None, (_error(error), advice_for(error))))
     if record.phase is ActionPhase.ABORTED:
         return (record.abort_reason or "abort requested") + (f" ({record.aborted_by})" if record.aborted_by else "")
     if record.phase.terminal:
