@@ -112,8 +112,10 @@ def test_a_task_cannot_read_another_projects_secrets_or_data(shell):
 def test_network_policies_keep_a_project_away_from_anothers_pods(cluster, shell, user):
     assert user.app(SHOP, **user.bearer).status_code == 200
     apps = json.loads(shell(f"kubectl get pods -n {OWN} -l serving.knative.dev/service -o json"))["items"]
-    address = next(each["status"]["podIP"] for each in apps if each["metadata"]["name"].startswith("shop"))
+    live = (each for each in apps if "deletionTimestamp" not in each["metadata"])
+    address = next(each["status"]["podIP"] for each in live if each["metadata"]["name"].startswith("shop"))
     for project, expected in (("default", True), ("sales", False)):
+        assert user.app(SHOP, **user.bearer).status_code == 200  # It must not scale to zero meanwhile.
         shell(f"flyte run -p {project} --name knock programs/probes.py connects --host {address} --port 8012")
         assert result(shell, "knock", project) == [expected]
 

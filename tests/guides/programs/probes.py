@@ -1,4 +1,5 @@
 import socket
+import time
 
 import flyte
 
@@ -13,6 +14,12 @@ def spin() -> None:
 
 @env.task
 def connects(host: str, port: int) -> bool:
-    with socket.socket() as connection:
-        connection.settimeout(10)
-        return connection.connect_ex((host, port)) == 0
+    """Tries for 20 seconds, because the network plugin admits a new pod's address only after its next sync."""
+    deadline = time.monotonic() + 20
+    while time.monotonic() < deadline:
+        with socket.socket() as connection:
+            connection.settimeout(5)
+            if connection.connect_ex((host, port)) == 0:
+                return True
+        time.sleep(0.5)
+    return False
