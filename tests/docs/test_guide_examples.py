@@ -130,7 +130,7 @@ def test_the_connector_example_prints_what_its_guide_shows(tmp_path, unused_tcp_
 def test_the_ci_guides_job_and_fixture_start_their_own_servers(tmp_path, unused_tcp_port_factory):
     reader = Reader(tmp_path, unused_tcp_port_factory(), unused_tcp_port_factory())
     reader.run("cd examples")
-    *job, tests = save_programs(reader, "tasks/ci.md", "## Reproduce a failure")
+    *job, tests = save_programs(reader, "tasks/ci.md", "`disable_run_cache` stops")
     try:
         for step in job:
             check(reader, *step)
