@@ -73,12 +73,13 @@ def start_dask(api: ApiServer, image: str) -> None:
     api.request("POST", PODS, _pod("dask-operator", image, command, api.kubeconfig))
 
 
-def start_kuberay(api: ApiServer, image: str) -> None:
+def start_kuberay(api: ApiServer, image: str, namespace: str = "default") -> None:
     """The program is static and mounted from the cache, so any image will do."""
     folder = kuberay()
     api.define(*map(read, folder.glob("crds/*.yaml")))
     command = [str(folder / "ray-operator"), "--enable-leader-election=false"]
-    api.request("POST", PODS, _pod("kuberay", image, command, api.kubeconfig, folder))
+    pod = _pod("kuberay", image, command, api.kubeconfig, folder)
+    api.request("POST", f"/api/v1/namespaces/{namespace}/pods", pod)
 
 
 def _pod(name: str, image: str, command: list[str], kubeconfig: Path, *more: Path) -> dict[str, Any]:

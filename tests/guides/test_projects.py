@@ -141,7 +141,9 @@ def kueue(cluster, shell, user):
     for node in cluster.nodes:
         node.load(archive)
     archive.unlink()
-    kubernetes_operators.start_kuberay(cluster.api, base_image.NAME)
+    shell("kubectl create namespace kuberay")  # The guide's `ingressFrom` admits it to Ray's head.
+    shell("kubectl wait -n kuberay --for=create serviceaccount/default")
+    kubernetes_operators.start_kuberay(cluster.api, base_image.NAME, "kuberay")
     for program in ("kueue/programs/training.py", "real_operators/programs/on_ray.py"):
         shutil.copy(images.ROOT / "tests" / program, shell.folder / "programs")
     with kueue_server.running(cluster.api, cluster.folder / "kueue"):
