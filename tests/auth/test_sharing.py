@@ -19,7 +19,8 @@ def test_users_take_turns_and_removal_lists_their_unfinished_runs(own_team, tmp_
             as_user(team, tmp_path / user, *command)
     listed = " ".join(f"run bob{number} in default/development" for number in range(3))
     report = team.wingbeat("users", "remove", "bob").flat
-    assert report.startswith(f"Removed bob. Still active: {listed} These continue") and "flyte abort run" in report
+    assert report.startswith(f"Removed bob. Still active: {listed} These continue")
+    assert "flyte.yaml abort run NAME" in report
     (tmp_path / "open").touch()
     assert wait_until(lambda: (tmp_path / "order").exists() and "bob2" in (tmp_path / "order").read_text(), 120)
     assert (tmp_path / "order").read_text().split() == ["bob0", "ann0", "bob1", "bob2"]

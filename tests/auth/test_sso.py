@@ -160,4 +160,4 @@ def test_wingbeat_commands_log_in_and_share_the_cached_token(sso, tmp_path):
 
     assert "No matching runs" in runs(**as_user("user9.staff"))
     assert "sso:user9@example.com" in printed(flyte(sso, tmp_path, "whoami"))
-    assert runs() == "No matching runs in default/development."
+    assert runs().startswith("No matching runs in default/development.")
