@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import shutil
+import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -203,12 +204,25 @@ class _Small(asyncio.Protocol):
 
 @contextlib.asynccontextmanager
 async def small_server(body: bytes) -> AsyncIterator[int]:
-    """For many requests in little time."""
-    server = await asyncio.get_running_loop().create_server(lambda: _Small(body), "127.0.0.1", 0)
-    try:
-        yield server.sockets[0].getsockname()[1]
-    finally:
-        server.close()
+    """For many requests in little time. Unlike asyncio's server, it also serves who connected just before it closed."""
+    loop = asyncio.get_running_loop()
+    accepted = []
+
+    def accept():
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                connection, _ = listener.accept()
+                accepted.append(loop.create_task(loop.connect_accepted_socket(lambda: _Small(body), connection)))
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.setblocking(False)
+        loop.add_reader(listener, accept)
+        try:
+            yield listener.getsockname()[1]
+        finally:
+            loop.remove_reader(listener)
+            accept()
+    await asyncio.gather(*accepted)
 
 
 async def ask_often(planes: Planes, count: int, clients: int = 8) -> Counter[bytes]:

@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import signal
+import socket
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -52,7 +53,8 @@ async def test_no_request_is_lost_while_replicas_and_revisions_change_a17_55(pla
                 revision += 1
                 await asyncio.sleep(0.05)
                 await plane.set_endpoints(HELLO, revision, [])  # and all of them gone: requests wait
-                while connections(one) or connections(two):  # a replica goes when nothing is under way to it
+                # A replica goes when nothing is under way to it, and keeps accepting connections during that check.
+                while await asyncio.to_thread(lambda: connections(one) or connections(two)):
                     await asyncio.sleep(0.005)
 
     async with asyncio.TaskGroup() as group:
@@ -60,6 +62,24 @@ async def test_no_request_is_lost_while_replicas_and_revisions_change_a17_55(pla
         found = await ask_often(planes, 2000)
         done.set()
     assert found == {b"ok": 2000}
+
+
+@pytest.mark.parametrize(("rollouts", "limit"), [(1, 0), (2, 0), (1, 2)])
+async def test_a_request_that_is_retried_across_a_rollout_reaches_the_new_revision(planes, rollouts, limit):
+    newest = 1 + rollouts
+    async with small_server(b"new") as port, planes.client() as client:
+        # The old replica's backlog is full, so the request is still connecting when that replica ends.
+        with socket.create_server(("127.0.0.1", 0), backlog=0) as old, socket.create_connection(old.getsockname()):
+            old_port = old.getsockname()[1]
+            plane = await planes.serve(old_port, max_concurrency=limit)
+            asked = asyncio.create_task(client.get("/"))
+            while connections(old_port) < 2:
+                await asyncio.sleep(0.01)
+            await plane.set_endpoints(HELLO, newest, [port])
+            for revision in range(2, newest + 1):
+                await plane.set_routes([route(revision=revision, max_concurrency=limit)])
+        await plane.set_endpoints(HELLO, 1, [])
+        assert (await asked).text == "new"
 
 
 async def test_a_replica_of_an_old_revision_has_no_connection_left_when_it_is_taken_away(planes: Planes) -> None:

@@ -82,6 +82,8 @@ class Activator:
         self._max_held = max_held
         self._ways: dict[str, Way] = {}
         self._timeouts: dict[str, float] | None = None
+        self._successors: dict[str, str] = {}
+        """Of the replaced revisions that a request may still be addressed to. No revision leads back to itself."""
         self._held: dict[str, dict[Question, None]] = {}
         self._turn = itertools.count()
         self._server: asyncio.Server | None = None
@@ -116,11 +118,15 @@ class Activator:
         task.add_done_callback(self._lookups.discard)
 
     def expect(self, patience: dict[str, float], successors: dict[str, str]) -> None:
-        """All revisions that may be asked for, and how many seconds their requests wait at most. Whoever waits for one
-        that is not among them any more waits for its successor. Before the first call whoever comes waits: an earlier
-        server's apps are not known yet."""
+        """All revisions that may be asked for, and how many seconds their requests wait at most. Requests for one
+        that is no longer among them go to its successor, until `forget`: a retry keeps the revision that it was routed
+        to. Before the first call whoever comes waits: an earlier server's apps are not known yet."""
         early = self._timeouts is None
         self._timeouts = patience
+        for old, new in successors.items():
+            self._ways.pop(old, None)
+            self._successors.pop(new, None)  # A rollback has brought it back.
+            self._successors[old] = new
         for key in self._held.keys() - patience.keys():
             if (successor := successors.get(key)) is None:
                 self.refuse(key, "This app no longer exists.")
@@ -147,12 +153,19 @@ class Activator:
         """From now on requests wait."""
         self._ways.pop(key, None)
 
+    def forget(self, key: str) -> None:
+        """No request can be addressed to this revision any more."""
+        self._ways.pop(key, None)
+        self._successors.pop(key, None)
+
     def held(self, key: str) -> int:
         """Requests that wait right now."""
         return len(self._held.get(key, ()))
 
     def ask(self, question: Question) -> None:
         """A request has come."""
+        while question.key in self._successors and question.key not in (self._timeouts or ()):
+            question.key = self._successors[question.key]
         key = question.key
         if way := self._ways.get(key):
             self._forward(question, way)

@@ -194,6 +194,7 @@ class EnvoyDataPlane:
     def _update_targets(self, apps: Collection[AppId]) -> None:
         """Derive the revisions of these apps again, and tell the activator."""
         successors = {}
+        without_cluster = []
         for app in apps:
             route, before = self._index.routes.get(app), self._targets.pop(app, [])
             for target in before:
@@ -205,8 +206,15 @@ class EnvoyDataPlane:
                 if target not in self._routes and route is not None:
                     successors[target.key] = Target(app, route.revision).key
                 if target not in self._routes and target not in self._written:
-                    self._meter.forget(target.key)
+                    without_cluster.append(target)
         self._activator.expect(self._timeouts, successors)
+        for target in without_cluster:
+            self._forget(target)
+
+    def _forget(self, target: Target) -> None:
+        """For a revision that has neither a route nor a cluster."""
+        self._meter.forget(target.key)
+        self._activator.forget(target.key)
 
     def _add_targets(self, route: Route) -> None:
         numbers = dict.fromkeys((*_revisions(route), *self._draining.get(route.app, ())))
@@ -422,7 +430,7 @@ class EnvoyDataPlane:
                 if target in self._routes:
                     self._meter.cluster_removed(target.key)
                 else:
-                    self._meter.forget(target.key)
+                    self._forget(target)
                 self._endpoints_file(target).unlink(missing_ok=True)
 
     def _write_first(self) -> str:
