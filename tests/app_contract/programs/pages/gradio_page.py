@@ -18,6 +18,7 @@ with gr.Blocks(analytics_enabled=False, title="Gradio") as page:
     file, size = gr.UploadButton("File"), gr.Markdown()
     file.upload(lambda path: f"{Path(path).stat().st_size} bytes", file, size)
     button, line = gr.Button("Stream"), gr.Markdown()
-    button.click(stream, None, line, show_progress="hidden")
+    # By default, Gradio ignores a click while the previous stream is still open.
+    button.click(stream, None, line, show_progress="hidden", trigger_mode="multiple")
 
 page.launch(server_name="0.0.0.0", server_port=8080)
