@@ -54,9 +54,9 @@ def test_a_start_after_a_successful_rollout_never_answers_with_the_replaced_revi
 
 
 def test_a_stop_ends_the_replicas_of_a_split_and_a_start_restores_it_with_its_tags(deploy):
-    app = deploy()
+    app = deploy(env={"MODE": "slow"})  # So the first request after the start waits, while revision 2 is ready.
     app.command("traffic", app.name, "1=100")
-    app.deploy(version=2)
+    app.deploy(version=2, env={})
     app.command("traffic", app.name, "1=100", "--tag", "next=2")
     stop(app)
     app.command("start", app.name)

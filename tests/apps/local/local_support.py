@@ -52,6 +52,8 @@ class Plane:
     def __init__(self) -> None:
         self.routes: dict[AppId, Route] = {}
         self.endpoints: dict[tuple[AppId, int], tuple[int, ...]] = {}
+        self.history = []
+        """The endpoints after each change."""
         self.loads: dict[AppId, Load] = {}
         self.refused: list[str] = []
         self._demand: Callable[[AppId], None] = lambda _: None
@@ -66,6 +68,7 @@ class Plane:
 
     async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[int]) -> None:
         self.endpoints[app, revision] = tuple(ports)
+        self.history.append(dict(self.endpoints))
 
     def refuse(self, app: AppId, why: str) -> None:
         self.refused.append(why)

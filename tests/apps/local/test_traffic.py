@@ -140,6 +140,9 @@ async def test_a_revision_without_traffic_answers_after_a_start_only_if_the_othe
         assert not house.plane.endpoints[HELLO, 2]
         if not starts:
             broken.touch()
+        house.plane.history.clear()
         hold.unlink()
         await until(lambda: house.plane.endpoints[HELLO, 1] and house.plane.endpoints[HELLO, 2])
+        # Held requests go to the first revision that has an endpoint.
+        assert next(each for each in house.plane.history if any(each.values()))[HELLO, 1 if starts else 2]
         assert (house.plane.endpoints[HELLO, 1] != house.plane.endpoints[HELLO, 2]) == starts

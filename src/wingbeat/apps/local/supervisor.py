@@ -431,12 +431,15 @@ class Supervisor:
         for replica in self._replicas.values():
             if replica.state is ReplicaState.ACTIVE and not replica.leaving and replica.name not in leaving:
                 ports.setdefault(replica.revision.number, []).append(replica.endpoint)
-        draining = [x for x in self._replicas.values() if x.leaving or x.name in leaving]
-        draining = [x for x in draining if x.revision.h2c == revision.h2c]  # A route has one protocol.
-        await self._sessions.update(draining if revision.sticky and not state.stopped else [])
         main = ports.pop(revision.number)
         if not self._endpoints.get(revision.number) and self._traffic_is_starting(revision, ports):
             main = []
+        draining = [x for x in self._replicas.values() if x.leaving or x.name in leaving]
+        draining = [x for x in draining if x.revision.h2c == revision.h2c]  # A route has one protocol.
+        await self._sessions.update(draining if revision.sticky and not state.stopped else [])
+        for number in parts(revision.number, state.wanted):
+            if ports.get(number):  # Before `main`, which takes the held requests of a revision without endpoints.
+                await self._set_endpoints(number, ports[number])
         await self._set_endpoints(revision.number, main)
         waiting = {number for number in tagged(revision.number, state.wanted) if not ports.get(number)}
         self._down = {number for number in waiting if main or self._backoff.of(number)}
