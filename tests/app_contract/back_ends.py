@@ -79,6 +79,9 @@ class OneMachine:
         """Its jobs. Slurm lists one until its epilog has ended, which is after the replica."""
         return []
 
+    def update_dns(self):
+        """Make the names of service discovery resolve, where the test cluster has no DNS for them."""
+
     def freeze(self, app):
         app.get("/signal", number=19)
 
@@ -156,6 +159,13 @@ class Knative(OneMachine):
             f"/api/v1/namespaces/flyte/pods?labelSelector=serving.knative.dev/service%3D{app.name}-default-development"
         )
         return [pod["metadata"]["name"] for pod in json.loads(self.server.api.request("GET", path))["items"]]
+
+    def update_dns(self):
+        services = json.loads(self.server.api.request("GET", "/api/v1/services"))["items"]
+        specs = {"{name}.{namespace}.svc.cluster.local".format(**each["metadata"]): each["spec"] for each in services}
+        aliases = {name: spec["externalName"] for name, spec in specs.items() if "externalName" in spec}
+        records = [f"{specs[target]['clusterIP']} {name}\n" for name, target in aliases.items() if target in specs]
+        (self.server.node.folder / "hosts" / "aliases").write_text("".join(records))
 
     @contextlib.contextmanager
     def kept_log(self, app):
