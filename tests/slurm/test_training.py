@@ -14,7 +14,7 @@ SECRET = "correct-horse-battery"
 
 @pytest.fixture(scope="module")
 def server(ml_cluster):
-    with serving(ml_cluster) as server:
+    with serving(ml_cluster, kill_grace=30) as server:  # After SIGTERM, a rank of `resumes` needs over 3 seconds.
         server.flyte("create", "secret", "token", f"--value={SECRET}")
         yield server
 
