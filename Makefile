@@ -78,7 +78,8 @@ bench: setup
 	@$(BIN)/python -m benchmarks.report
 
 bench-page: setup
-	@$(BIN)/python -m benchmarks --install terminal journey peers steps suspended ray_serve ingress idle slurm executor
+	@$(BIN)/python -m benchmarks --rounds 5 journey
+	@$(BIN)/python -m benchmarks --install terminal peers steps suspended ray_serve ingress idle slurm executor
 	@$(BIN)/python -m benchmarks.report
 
 lock: $(STAMP)

@@ -57,7 +57,9 @@ def test_a_release_needs_its_own_figures_from_one_host(results: Results) -> None
 
 
 def test_one_command_measures_the_page() -> None:
-    assert f"-m benchmarks --install {' '.join(PUBLISHED)}\n" in (RESULTS.parents[1] / "Makefile").read_text()
+    recipe = (RESULTS.parents[1] / "Makefile").read_text().partition("\nbench-page:")[2].partition("\n\n")[0]
+    others = " ".join(name for name in PUBLISHED if name != "journey")
+    assert re.findall(r"-m benchmarks (.+)", recipe) == ["--rounds 5 journey", f"--install {others}"]
 
 
 def test_only_published_benchmarks_leave_their_method_to_the_page() -> None:
