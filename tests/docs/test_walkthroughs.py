@@ -64,7 +64,7 @@ class Reader:
             case ["kill", *_]:
                 words = ["bash", "-c", command]
                 self.unfinished_at_kill = [each for each in self.statuses("third") if "endTime" not in each]
-            case [*_, ">", _]:
+            case ["until", *_] | [*_, ">", _]:
                 words = ["bash", "-c", command]
             case ["wingbeat", "dev", *_]:
                 self.dev = Terminal(words, self.env, self.cwd, columns=200)
