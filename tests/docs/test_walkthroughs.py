@@ -64,7 +64,7 @@ class Reader:
             case ["kill", *_]:
                 words = ["bash", "-c", command]
                 self.unfinished_at_kill = [each for each in self.statuses("third") if "endTime" not in each]
-            case ["until", *_] | [*_, ">", _]:
+            case _ if words[0] == "until" or ">" in words or "$(" in command:
                 words = ["bash", "-c", command]
             case ["wingbeat", "dev", *_]:
                 self.dev = Terminal(words, self.env, self.cwd, columns=200)
@@ -94,9 +94,10 @@ class Reader:
         return [action["status"] for action in self.actions(run)]
 
     def actions(self, run: str) -> list[dict[str, Any]]:
+        run_id = {"project": "default", "domain": "development", "name": run}
         request = urllib.request.Request(
             f"http://127.0.0.1:{self.port}/flyteidl2.workflow.RunService/ListActions",
-            json.dumps({"runId": {"project": "default", "domain": "development", "name": run}}).encode(),
+            json.dumps({"runId": run_id, "request": {"limit": 100}}).encode(),
             {"content-type": "application/json"},
         )
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
@@ -151,10 +152,10 @@ def test_the_tutorial_trains_caches_and_serves(reader: Reader) -> None:
     cache = Counter(status.get("cacheStatus") for status in statuses)
     assert (cache["CACHE_HIT"], cache["CACHE_POPULATED"]) == (3, 2)
     reports = (reader.home / ".local/share/wingbeat/storage").rglob("report.html")
-    assert sorted(report.read_text().count("<tr><td>") for report in reports) == [2, 4, 20]
+    assert sorted(report.read_text().count("<tr><td>") for report in reports) == [2, 4, 90]
     assert reader.unfinished_at_kill
     third = [(status["phase"], status["attempts"]) for status in reader.statuses("third")]
-    assert third == [("ACTION_PHASE_SUCCEEDED", 1)] * 23
+    assert third == [("ACTION_PHASE_SUCCEEDED", 1)] * 93
     (continued,) = json.loads(reader.run("wingbeat runs --limit 1 -o json"))
     phases = Counter(status["phase"] for status in reader.statuses(continued["run"]))
     assert phases == {"ACTION_PHASE_RECOVERED": 5, "ACTION_PHASE_SUCCEEDED": 2}
