@@ -14,8 +14,9 @@ import pytest
 from flyteidl2.cluster.payload_pb2 import SelectClusterRequest
 from flyteidl2.cluster.service_pb2_grpc import ClusterServiceStub
 
-from wingbeat.server.web import gate
-from wingbeat.server.web.gate import Gate, ListenRefused, ask_kernel, is_loopback, peer_uid, socket_owner
+from wingbeat.machine.system import socket_owners
+from wingbeat.machine.system.socket_owners import ask_kernel, peer_uid, socket_owner
+from wingbeat.server.web.gate import Gate, ListenRefused, is_loopback
 from wingbeat.server.web.http import HttpServer
 
 UNARY = "/flyteidl2.cluster.ClusterService/SelectCluster"
@@ -158,7 +159,7 @@ def test_the_kernel_tells_the_owner_of_a_live_socket_and_of_no_other(address):
 @pytest.mark.skipif(sys.platform != "linux", reason="asks the Linux kernel")
 @pytest.mark.parametrize("linger", [0, 1], ids=["closed", "reset"])
 def test_the_table_of_all_sockets_is_not_read_for_a_client_that_has_hung_up(monkeypatch, linger):
-    monkeypatch.setattr(gate, "socket_owner", lambda *_, **__: pytest.fail("read the table"))
+    monkeypatch.setattr(socket_owners, "socket_owner", lambda *_, **__: pytest.fail("read the table"))
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
         accepted, peer = server.accept()
         with accepted:
@@ -169,8 +170,8 @@ def test_the_table_of_all_sockets_is_not_read_for_a_client_that_has_hung_up(monk
 
 @pytest.mark.skipif(sys.platform != "linux", reason="asks the Linux kernel")
 def test_the_table_names_the_owner_where_netlink_finds_no_socket(monkeypatch):
-    monkeypatch.setattr(gate, "ask_kernel", lambda peer, local: None)
-    monkeypatch.setattr(gate, "_kernel_answers", gate._kernel_answers.__wrapped__)
+    monkeypatch.setattr(socket_owners, "ask_kernel", lambda peer, local: None)
+    monkeypatch.setattr(socket_owners, "_kernel_answers", socket_owners._kernel_answers.__wrapped__)
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
         assert peer_uid(client.getsockname(), server.getsockname()) == os.getuid()
 

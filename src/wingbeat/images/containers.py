@@ -319,7 +319,12 @@ class Containers:
             *(f"--entrypoint={command}", image, *arguments),
         ]
         return msgspec.structs.replace(
-            spec, argv=tuple(argv), env={**client_variables(), **inside.env}, memory_elsewhere=True, private_tmp=False
+            spec,
+            argv=tuple(argv),
+            env={**client_variables(), **inside.env},
+            memory_elsewhere=True,
+            private_tmp=False,
+            private_ports=False,  # The container's processes do not inherit a filter from the engine's client.
         )
 
     async def remove(self, token: str) -> None:

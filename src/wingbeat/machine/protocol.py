@@ -210,6 +210,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     ports: dict[int, int] = {}
     """By port that the program listens on as it believes: the port it is given instead, on loopback. For its whole
     tree, and for its connections to itself. See `Machine.no_redirects`."""
+    private_ports: bool = False
+    """Its TCP ports admit only this user, where the kernel allows it (system/port_guard.py). Not with `ports`."""
     preload: tuple[str, ...] = ()
     """Modules that its zygote shall have imported beforehand, where they are installed. Each set is another zygote."""
     command_folders: tuple[str, ...] = ()

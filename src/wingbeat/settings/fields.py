@@ -243,6 +243,11 @@ class MachineFields:
         description="Give sandboxes the server's keys for the bucket, and so the data of all projects. Otherwise they "
         "reach their project's data through the server.",
     )
+    open_framework_ports: bool = Field(
+        False,
+        description="Let other users connect to the ports of Dask, Ray, Spark and PyTorch tasks. Through those of "
+        "PyTorch, and of Ray without a token, they can run code as you.",
+    )
     client_data: Literal["auto", "server", "paths"] = Field(
         "auto",
         description="How clients read a storage folder: through the server, or by path. auto: through the server for "

@@ -104,6 +104,7 @@ def launch_request(
         "cgroups": [],
         "secret_files": spec.secret_files,
         "view": spec.view,
+        "private_ports": spec.private_ports,
         "files": spec.files,
         "socket": socket,
         "rank_socket": rank_socket,

@@ -24,7 +24,7 @@ from typing import Any, NoReturn, Protocol
 from ...sdk.modules import PROGRAMS
 from ...sdk.runtime import ports
 from ...sdk.runtime.masking import SOURCES_VARIABLE
-from ..system import host, mount_namespace
+from ..system import host, mount_namespace, port_guard
 from ..system import redirect as redirecting
 from . import libraries
 from .import_timer import ImportTimer
@@ -208,7 +208,10 @@ def run_child(
             )
             if request.get("hide"):
                 mount_namespace.hide(**request["hide"])
-        if redirect is not None and not enter_redirect(redirecting, redirect) and is_sdk and not fresh:
+        if redirect is not None and request.get("private_ports"):
+            if not enter_redirect(port_guard, redirect):
+                raise OSError("the task's ports cannot be restricted to this user")
+        elif redirect is not None and not enter_redirect(redirecting, redirect) and is_sdk and not fresh:
             redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if host.LINUX:
             ports.install()

@@ -13,7 +13,7 @@ from typing import Any
 
 from ...sdk.filesystem.free_space import FreeSpace
 from ...sdk.runtime.ports import failed_binds
-from ..system import host, redirect
+from ..system import host, port_guard, redirect
 from .control import ControlServer
 from .output import Log
 
@@ -98,6 +98,34 @@ class ChildMonitor(ControlServer):
             self.selector.unregister(child.redirect.descriptor)
             child.redirect.close()
             child.redirect = None
+
+    def guard_ports(
+        self, child: Child, request: dict[str, Any], ask_peer: port_guard.AskPeer = port_guard.admit_other_machines
+    ) -> socket.socket | None:
+        """Before the fork. Returns the child's end of the socket by which it hands over to its guard, if it gets one.
+        The caller closes it after the fork."""
+        if not request.get("private_ports"):
+            return None
+        if problem := port_guard.why_not():
+            child.log.note(f"the task's ports cannot be restricted to this user: {problem}")
+            return None
+        request["env"][port_guard.EXPOSED_VARIABLE] = ""
+        ours, theirs = socket.socketpair()
+
+        def answer(guard: port_guard.PortGuard) -> None:
+            if not guard.answer():
+                self.selector.unregister(guard.descriptor)
+                guard.close()
+
+        def take_over(_: int) -> None:
+            self.selector.unregister(ours)
+            with ours, contextlib.suppress(OSError):
+                for descriptor in socket.recv_fds(ours, 1, 1)[1]:
+                    guard = port_guard.PortGuard(descriptor, ask_peer)
+                    self.selector.register(guard.descriptor, selectors.EVENT_READ, lambda _, g=guard: answer(g))
+
+        self.selector.register(ours, selectors.EVENT_READ, take_over)
+        return theirs
 
     def ready_closed(self, child: Child) -> None:
         self.read_report(child)

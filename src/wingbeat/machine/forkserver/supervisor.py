@@ -251,14 +251,15 @@ class Zygote(Runtime, Supervisor):
             child.log.note(start.note)
         child.watch_threads = start.watch_threads
         ports = {int(declared): given for declared, given in request.get("ports", {}).items()}
-        ours, theirs = socket.socketpair() if ports and host.LINUX else (None, None)
+        ours, theirs = socket.socketpair() if ports and host.LINUX else (None, self.guard_ports(child, request))
 
         def main(output: int, ready: int) -> None:
             run_child(self, request, request["argv"], start.is_sdk, not start.forked, output, ready, theirs)
 
         def started() -> None:
-            if ours is not None and theirs is not None:
+            if theirs is not None:
                 theirs.close()
+            if ours is not None:
                 self.selector.register(ours, selectors.EVENT_READ, lambda _: self.redirects(child, ours, ports))
 
         return main, started

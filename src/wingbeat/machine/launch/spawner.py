@@ -136,6 +136,7 @@ class Spawner:
             secret_files=spec.secret_files,
             view=view,
             ports=spec.ports,
+            private_ports=spec.private_ports,
             log_folder=spec.log_folder,
             **{"env": env, **sandbox},
         )

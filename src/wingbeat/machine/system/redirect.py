@@ -7,72 +7,33 @@ everything else goes on untouched. The program sees nothing of it, whatever it i
 children.
 
 Standard library only: loaded by the zygote, see there. Needs Linux 5.5 or newer, no privileges.
-Numbers are from the kernel's <linux/seccomp.h>, <linux/audit.h> and its tables of system calls.
 """
 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
-import fcntl
 import os
-import platform
 import select
 import socket
 import struct
 from collections.abc import Callable
 from typing import Any
 
-_NO_NEW_PRIVS = 38
-_FILTER = 1
-_NEW_LISTENER, _SPEC_ALLOW, _KILLABLE = 8, 4, 32
-_RECEIVE, _SEND, _ADD_DESCRIPTOR = 0xC0502100, 0xC0182101, 0x40182103
-_GO_ON = 1
-_ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
-_PIDFD_OPEN, _PIDFD_GETFD = 434, 438
+from . import seccomp
+
 _COPIED_OPTIONS = (
     (socket.SOL_SOCKET, socket.SO_REUSEADDR),
     (socket.SOL_SOCKET, socket.SO_REUSEPORT),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE),
     (socket.IPPROTO_TCP, socket.TCP_NODELAY),
 )
-# Architecture, then the numbers of seccomp, bind, listen and connect.
-_MACHINES = {"x86_64": (0xC000003E, 317, 49, 50, 42), "aarch64": (0xC00000B7, 277, 200, 201, 203)}
-
-
-def _program(architecture: int, *calls: int) -> bytes:
-    """Filter code: notify of these system calls, allow all others."""
-    load, equal, answer = 0x20, 0x15, 0x06
-    count = len(calls)
-    code = [(load, 0, 0, 4), (equal, 0, count + 1, architecture), (load, 0, 0, 0)]
-    code += [(equal, count - at, 0, call) for at, call in enumerate(calls)]
-    code += [(answer, 0, 0, _ALLOW), (answer, 0, 0, _NOTIFY)]
-    return b"".join(struct.pack("HBBI", *line) for line in code)
-
-
-class _Program(ctypes.Structure):
-    _fields_ = [("length", ctypes.c_ushort), ("code", ctypes.c_void_p)]
 
 
 def enter() -> int:
     """Have this process and all that it starts held at these calls, for good. Returns the descriptor by
     which they are let go on. Raises OSError where the kernel does not do this."""
-    if platform.machine() not in _MACHINES or ctypes.sizeof(ctypes.c_void_p) != 8:
-        raise OSError(errno.ENOSYS, f"not supported on {platform.machine()}")
-    architecture, seccomp, *calls = _MACHINES[platform.machine()]
-    libc = ctypes.CDLL(None, use_errno=True)
-    code = _program(architecture, *calls)
-    memory = ctypes.create_string_buffer(code, len(code))
-    program = _Program(len(code) // 8, ctypes.addressof(memory))
-    if libc.prctl(_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    for flags in (_NEW_LISTENER | _SPEC_ALLOW | _KILLABLE, _NEW_LISTENER | _SPEC_ALLOW):
-        # A kernel before 5.19 knows no _KILLABLE: there a signal makes the program call once more.
-        descriptor = int(libc.syscall(seccomp, _FILTER, flags, ctypes.byref(program)))
-        if descriptor >= 0:
-            return descriptor
-    raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return seccomp.install("bind", "listen", "connect")
 
 
 class Redirect:
@@ -93,36 +54,27 @@ class Redirect:
 
     def answer(self) -> bool:
         """Look at one held call and let it go on. False when nobody is left who could call."""
-        poll = select.poll()
-        poll.register(self.descriptor, select.POLLIN)
-        ready = poll.poll(0)
-        if not ready:
-            return True
-        if not ready[0][1] & select.POLLIN:
+        try:
+            call = seccomp.receive(self.descriptor)
+        except EOFError:
             return False
-        call = bytearray(80)
+        if call is None:
+            return True
         try:
-            fcntl.ioctl(self.descriptor, _RECEIVE, call)
-        except OSError as error:
-            return error.errno in (errno.ENOENT, errno.EINTR)  # it was ended meanwhile
-        number, process, _, which, _, _, descriptor, address, length = struct.unpack_from("QIIiIQ3Q", call)
-        _, _, bind, listen, _ = _MACHINES[platform.machine()]
-        verdict = (0, _GO_ON)
-        try:
-            if which == listen:
+            if call.name == "listen":
                 self.listens = self.bound
             else:
-                self._change(number, process, descriptor, address, length, which == bind)
+                self._change(call)
         except (OSError, struct.error, ValueError):
             # What cannot be read goes on as it is, unless that could expose a private port.
-            if which == bind and self._new_socket is not None:
-                verdict = (-errno.EACCES, 0)
-        finally:
-            with contextlib.suppress(OSError):
-                fcntl.ioctl(self.descriptor, _SEND, struct.pack("QqiI", number, 0, *verdict))
+            if call.name == "bind" and self._new_socket is not None:
+                call.fail(errno.EACCES)
+                return True
+        call.proceed()
         return True
 
-    def _change(self, call: int, process: int, descriptor: int, address: int, length: int, binds: bool) -> None:
+    def _change(self, call: seccomp.Call) -> None:
+        process, binds, (descriptor, address, length, *_) = call.thread, call.name == "bind", call.arguments
         with open(f"/proc/{process}/mem", "r+b", buffering=0) as memory:
             memory.seek(address)
             given = memory.read(min(length, 28))
@@ -143,21 +95,20 @@ class Redirect:
             memory.seek(address)
             memory.write(changed)
         if self._new_socket is not None:
-            self._replace(call, process, descriptor, self._new_socket)
+            self._replace(call, descriptor, self._new_socket)
 
-    def _replace(self, call: int, process: int, descriptor: int, new_socket: Callable[[int], socket.socket]) -> None:
-        with _socket_of(process, descriptor) as old:
+    def _replace(self, call: seccomp.Call, descriptor: int, new_socket: Callable[[int], socket.socket]) -> None:
+        with seccomp.socket_of(call.thread, descriptor) as old:
             if old.type != socket.SOCK_STREAM:
                 return
-            with open(f"/proc/{process}/fdinfo/{descriptor}") as file:
+            with open(f"/proc/{call.thread}/fdinfo/{descriptor}") as file:
                 flags = next(int(line.split()[1], 8) for line in file if line.startswith("flags:"))
             version_6 = [(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)] if old.family == socket.AF_INET6 else []
             with new_socket(old.family) as new:
                 for option in (*_COPIED_OPTIONS, *version_6):
                     new.setsockopt(*option, old.getsockopt(*option))
                 os.set_blocking(new.fileno(), not flags & os.O_NONBLOCK)
-                request = struct.pack("Q4I", call, 1, new.fileno(), descriptor, flags & os.O_CLOEXEC)
-                fcntl.ioctl(self.descriptor, _ADD_DESCRIPTOR, request)
+                call.replace_descriptor(descriptor, new.fileno(), flags & os.O_CLOEXEC)
 
     def close(self) -> None:
         os.close(self.descriptor)
@@ -186,29 +137,8 @@ def _loopback(process: int, descriptor: int, host: bytes) -> bytes:
 
 def _only_version_6(process: int, descriptor: int) -> bool:
     """Would this socket, at the address `::`, get no connections of IPv4?"""
-    with _socket_of(process, descriptor) as theirs:
+    with seccomp.socket_of(process, descriptor) as theirs:
         return bool(theirs.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY))
-
-
-def _socket_of(process: int, descriptor: int) -> socket.socket:
-    """A duplicate of another process's socket."""
-    syscall = ctypes.CDLL(None, use_errno=True).syscall
-    handle = syscall(_PIDFD_OPEN, _leader(process), 0)  # not every Python is built with os.pidfd_open
-    if handle < 0:
-        raise OSError(ctypes.get_errno(), "pidfd_open failed")
-    try:
-        copy = syscall(_PIDFD_GETFD, handle, ctypes.c_int(descriptor), 0)
-    finally:
-        os.close(handle)
-    if copy < 0:
-        raise OSError(ctypes.get_errno(), "the socket cannot be inspected")
-    return socket.socket(fileno=copy)
-
-
-def _leader(thread: int) -> int:
-    """The process that a thread belongs to."""
-    with open(f"/proc/{thread}/status") as file:
-        return next(int(line.split()[1]) for line in file if line.startswith("Tgid:"))
 
 
 def within_python(ports: dict[int, int]) -> None:

@@ -50,6 +50,8 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Adds what another `Machine` needs to know of a launch. Raises PermanentPluginError."""
     allocates: bool = False
     """Its `Machine` is a batch scheduler, which gives a framework's task the nodes and workers that it declares."""
+    private_framework_ports: bool = False
+    """Whether a framework's ports must be closed to other users. A sandbox has a network of its own."""
 
 
 class Specs:
@@ -108,7 +110,9 @@ class Specs:
         if editor_port and (key := self._settings.editor_key):
             spec = with_editor(spec, key(), editor_port, in_container=bool(place.within))
         if self._frameworks and (job := local_job(context.template, allocated=self._settings.allocates)):
-            spec = job.launch(spec, "python" if place.within else place.interpreter)
+            spec = job.launch(
+                spec, "python" if place.within else place.interpreter, self._settings.private_framework_ports
+            )
         spec = place.within(spec) if place.within else spec
         return await self._settings.adapt(context, spec) if self._settings.adapt else spec
 

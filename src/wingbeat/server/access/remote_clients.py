@@ -21,9 +21,10 @@ from wingbeat.control.data.files import StorageApi, StorageApplication
 from wingbeat.control.masking.viewers import Viewers
 from wingbeat.control.rpc.codec import intercept, mount
 from wingbeat.control.rpc.errors import ErrorInterceptor
+from wingbeat.machine.system.socket_owners import peer_uid
 from wingbeat.sdk.client.protocol import RETURNS_URIS, SCHEME, STORAGE_HEADER, use_server_uris
 from wingbeat.sdk.client.uris import Rewriter
-from wingbeat.server.web.gate import is_loopback, peer_uid
+from wingbeat.server.web.gate import is_loopback
 from wingbeat.settings.model import Settings
 from wingbeat.storage import Storage
 from wingbeat.storage.folder import FolderStorage

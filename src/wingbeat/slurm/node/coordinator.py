@@ -5,6 +5,8 @@ Members speak the protocol of protocol.py with it, and also send:
     -> failed       number, failure: the fields of a `Failure`
     -> terminating  number: it got SIGTERM
     -> gave_up      number, why: it could not start its launch
+
+And those of owners.py.
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ from wingbeat.network.certificates import self_signed
 from wingbeat.sdk.runtime.ports import notice_silence
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.client import JobClient
+from wingbeat.slurm.node.owners import OwnerQueries
 from wingbeat.slurm.node.supervisor import TICK_SECONDS, USAGE_SECONDS
 from wingbeat.slurm.node.verdict import Failure, Verdict
 
@@ -60,6 +63,7 @@ class Coordinator(JobClient):
         self._here, self._hello.host = self._hello.host, os.environ["SLURM_JOB_NODELIST"]
         self._nodes: list[_Node] = []
         self._verdict = Verdict()
+        self._owners = OwnerQueries()
         self._refusal = ""
         self._stopping = False
         self._stop_at = self._lost_at = math.inf
@@ -166,6 +170,10 @@ class Coordinator(JobClient):
             self._link.post(**message)
         elif event == "usage":
             node.cpus, node.memory = message["cpus"], message["memory"]
+        elif event == "who":
+            self._owners.ask(node.writer, message, [each.writer for each in self._nodes if not each.ended])
+        elif event == "owner":
+            self._owners.take(node.writer, message)
         elif event == "terminating":
             self._on_sigterm()
         elif event == "failed":
@@ -200,6 +208,7 @@ class Coordinator(JobClient):
 
     def _end(self, node: _Node) -> None:
         node.ended, node.cpus, node.memory = True, 0.0, 0
+        self._owners.drop(node.writer)
         if all(each.ended for each in self._nodes):
             self._done.set()
 

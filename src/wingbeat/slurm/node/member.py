@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
+import os
 import socket
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from wingbeat.machine.system.port_guard import Address
+from wingbeat.machine.system.socket_owners import peer_uid
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.link import Link
 from wingbeat.slurm.node.supervisor import JobSupervisor
@@ -23,6 +28,9 @@ class Member(JobSupervisor):
         server = Link(jobs, self._greeting, self._handle).server._replace(**coordinator)
         Path(folder, protocol.SERVER_FILE).write_text(json.dumps(server._asdict()))
         super().__init__(Path(folder), name, index, folder, elapsed)
+        self._task.ask_peer = self._ask_peer
+        self._questions: dict[int, Callable[[bool], None]] = {}
+        self._numbers = itertools.count()
 
     async def run(self) -> int:
         """Any other code than 0 makes srun kill all nodes' ranks, without a grace period."""
@@ -35,6 +43,20 @@ class Member(JobSupervisor):
         listener.listen()
         self._spawn(asyncio.start_unix_server(self._take_failure, sock=listener))
         super()._launch(request)
+
+    def _ask_peer(self, source: Address, destination: Address, decide: Callable[[bool], None]) -> None:
+        """Of other machines, only this user's processes on the job's nodes may connect to the ranks."""
+        self._questions[question := next(self._numbers)] = decide
+        self._link.post(event="who", question=question, source=source, destination=destination)
+
+    def _handle(self, message: dict[str, Any]) -> None:
+        if message["op"] == "who":
+            own = peer_uid(tuple(message["source"]), tuple(message["destination"])) == os.geteuid()
+            self._link.post(event="owner", question=message["question"], own=own)
+        elif message["op"] == "owner":
+            self._questions.pop(message["question"])(message["own"])
+        else:
+            super()._handle(message)
 
     async def _take_failure(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):

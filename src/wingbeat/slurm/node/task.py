@@ -12,6 +12,7 @@ from wingbeat.machine.forkserver.child import SDK_PROGRAMS, Environment, run_chi
 from wingbeat.machine.forkserver.monitor import Child
 from wingbeat.machine.forkserver.output import Log, SharedLog
 from wingbeat.machine.forkserver.supervisor import ChildMain, Supervisor
+from wingbeat.machine.system import port_guard
 from wingbeat.sdk import adapter
 from wingbeat.slurm.node.link import Link
 
@@ -30,18 +31,20 @@ class Task(Supervisor):
         self._link, self._on_exit = link, on_exit
         self.environment = Environment()
         self.adapter = adapter
+        self.ask_peer: port_guard.AskPeer = port_guard.admit_other_machines
 
     def prepare(self, child: Child, request: dict[str, Any]) -> tuple[ChildMain, Callable[[], None]]:
         gateway = self.gateway
-        ours, theirs = socket.socketpair() if gateway else (None, None)
+        ours, theirs = socket.socketpair() if gateway else (None, self.guard_ports(child, request, self.ask_peer))
 
         def main(output: int, ready: int) -> None:
             is_sdk = request["argv"][0] in SDK_PROGRAMS
             run_child(self, request, request["argv"], is_sdk, True, output, ready, theirs)  # type: ignore[arg-type]
 
         def started() -> None:
-            if gateway and ours and theirs:
+            if theirs:
                 theirs.close()
+            if gateway and ours:
                 answer = functools.partial(self.redirects, child, ours, gateway.ports, gateway.new_socket)
                 self.selector.register(ours, selectors.EVENT_READ, lambda _: answer())
 

@@ -11,11 +11,11 @@ import functools
 import os
 import socket
 import ssl
-import struct
 import tempfile
 from collections.abc import Awaitable, Callable
 from typing import cast
 
+from wingbeat.machine.system.socket_owners import peer_uid
 from wingbeat.slurm.node.protocol import AppsRoute
 
 Connect = Callable[["Pipe"], Awaitable[object]]
@@ -23,8 +23,6 @@ Connect = Callable[["Pipe"], Awaitable[object]]
 CONNECT_SECONDS = 10.0
 BACKLOG = 4096
 _FORBIDDEN = b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\nThis port belongs to another user.\n"
-_SOCK_DIAG, _BY_FAMILY, _ESTABLISHED = 4, 20, 1
-"""From <linux/netlink.h>, <linux/sock_diag.h> and <netinet/tcp.h>."""
 
 
 @functools.cache
@@ -96,7 +94,7 @@ async def forward(listener: socket.socket, host: str, port: int, certificate: st
 
     async def connect(accepted: Pipe) -> None:
         peer = accepted.transport.get_extra_info("peername")
-        if peer is None or _owner(peer, listener.getsockname()) != os.geteuid():
+        if peer is None or peer_uid(peer, listener.getsockname()) != os.geteuid():
             accepted.transport.write(_FORBIDDEN)
             await asyncio.sleep(0.1)  # Closing with an unread request would reset the connection.
             return
@@ -112,16 +110,3 @@ def listen_for_apps(route: AppsRoute, env: dict[str, str]) -> socket.socket:
     if (pattern := env.get(route.variable, "")).startswith(f"{route.local_url}/"):
         env[route.variable] = f"http://127.0.0.1:{listener.getsockname()[1]}{pattern.removeprefix(route.local_url)}"
     return listener
-
-
-def _owner(source: tuple[str, int], destination: tuple[str, int]) -> int | None:
-    """The user id of this host's socket that is connected from `source` to `destination`. Raises OSError."""
-    addresses = b"".join(socket.inet_aton(host).ljust(16, b"\0") for host, _ in (source, destination))
-    identity = struct.pack("!HH", source[1], destination[1]) + addresses + struct.pack("Iii", 0, -1, -1)
-    request = struct.pack("BBxxi", socket.AF_INET, socket.IPPROTO_TCP, -1) + identity
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _SOCK_DIAG) as kernel:
-        kernel.send(struct.pack("IHHII", len(request) + 16, _BY_FAMILY, 1, 0, 0) + request)
-        answer = kernel.recv(8192)
-    if struct.unpack_from("H", answer, 4)[0] != _BY_FAMILY or answer[17] != _ESTABLISHED:
-        return None
-    return int(struct.unpack_from("I", answer, 80)[0])

@@ -11,8 +11,10 @@ import functools
 import json
 import os
 import runpy
+import secrets
 import shlex
 import shutil
+import socket
 import sys
 import tempfile
 from collections.abc import Callable
@@ -21,6 +23,8 @@ from pathlib import Path
 from typing import Any
 
 LOOPBACK = "127.0.0.1"
+EXPOSED_VARIABLE = "_WINGBEAT_PORTS_OPEN_TO"
+RAY_WITH_TOKENS = (2, 52)
 
 
 def _private_file(text: str) -> str:
@@ -28,6 +32,16 @@ def _private_file(text: str) -> str:
     with tempfile.NamedTemporaryFile("w", delete=False) as file:
         file.write(text)
     return file.name
+
+
+def refuse_open_ports(framework: str) -> None:
+    """For a framework without authentication. See machine/system/port_guard.py."""
+    if users := os.environ.get(EXPOSED_VARIABLE):
+        sys.exit(
+            f"wingbeat: other users ({users}) could run code as you through the ports of {framework}. Closing them "
+            "needs Linux 5.14, and does not work in Podman or Docker. Use `isolation: sandbox`, or set "
+            "`open_framework_ports: true` if you trust these users"
+        )
 
 
 def _dask(workers: int, certificate: str) -> None:
@@ -69,7 +83,13 @@ def _ray(cpus: int, resources: dict[str, float], runtime_env: dict[str, Any]) ->
     os.environ.setdefault("RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER", "0")
     # No other node will join, so work that does not fit must fail instead of waiting.
     os.environ.setdefault("RAY_enable_infeasible_task_early_exit", "true")
+    if exposed := os.environ.get(EXPOSED_VARIABLE):
+        os.environ["RAY_AUTH_MODE"] = "token"
+        if not {"RAY_AUTH_TOKEN", "RAY_AUTH_TOKEN_PATH", "RAY_ADDRESS"} & {*os.environ}:
+            os.environ["RAY_AUTH_TOKEN"] = secrets.token_hex()
     ray: Any = import_module("ray")
+    if exposed and tuple(map(int, ray.__version__.split(".")[:2])) < RAY_WITH_TOKENS:
+        refuse_open_ports(f"Ray {ray.__version__}, which has no token authentication")
     original = ray.init
 
     @functools.wraps(original)
@@ -89,16 +109,42 @@ def _spark(conf: dict[str, str]) -> None:
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
     private = {"spark.ui.enabled": "false", "spark.authenticate": "true"}
     conf = {"spark.master": "local[*]", "spark.local.dir": tempfile.gettempdir(), **private, **conf}
-    options = shlex.join(word for name, value in conf.items() for word in ("--conf", f"{name}={value}"))
+    # Not `--conf`: a value may be a key, and other users can list the JVM's arguments.
+    defaults = Path(os.environ.get("SPARK_CONF_DIR") or Path(_spark_home(), "conf"), "spark-defaults.conf")
+    lines = [defaults.read_text() if defaults.exists() else "", *(f"{_escaped(x)}={_escaped(conf[x])}" for x in conf)]
+    options = shlex.join(["--properties-file", _private_file("\n".join(lines))])
     os.environ["PYSPARK_SUBMIT_ARGS"] = f"{options} {os.environ.get('PYSPARK_SUBMIT_ARGS', 'pyspark-shell')}"
 
 
+def _spark_home() -> str:
+    return str(import_module("pyspark.find_spark_home")._find_spark_home())
+
+
+def _escaped(text: str) -> str:
+    """For a Java properties file."""
+    units = text.encode("utf-16-be")
+    return "".join(f"\\u{units[at : at + 2].hex()}" for at in range(0, len(units), 2))
+
+
 def _pytorch(ranks: int) -> None:
-    os.environ.setdefault("GLOO_SOCKET_IFNAME", "lo" if sys.platform == "linux" else "lo0")
+    for name in ("GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME", "TP_SOCKET_IFNAME"):
+        os.environ.setdefault(name, "lo" if sys.platform == "linux" else "lo0")
     plugin: Any = import_module("flyteplugins.pytorch.task")
+    refuse_open_ports("PyTorch")
     original = plugin.LaunchConfig
-    local = {"min_nodes": 1, "max_nodes": 1, "nproc_per_node": ranks, "rdzv_backend": "c10d", "local_addr": LOOPBACK}
-    plugin.LaunchConfig = lambda **options: original(**{**options, **local})
+    stores = []
+
+    def launch_config(**options: Any) -> Any:
+        """A store of the launcher's own would listen on all interfaces. It shares this one instead."""
+        listener = socket.create_server((LOOPBACK, 0))
+        port = listener.getsockname()[1]
+        shared = {"is_master": True, "multi_tenant": True, "master_listen_fd": listener.detach()}
+        stores.append(import_module("torch.distributed").TCPStore(LOOPBACK, port, **shared))
+        rendezvous = {"rdzv_backend": "static", "rdzv_endpoint": f"{LOOPBACK}:{port}", "rdzv_configs": {"rank": 0}}
+        node = {"min_nodes": 1, "max_nodes": 1, "nproc_per_node": ranks, "local_addr": LOOPBACK}
+        return original(**{**options, **node, **rendezvous})
+
+    plugin.LaunchConfig = launch_config
 
 
 _SETUPS: dict[str, Callable[..., None]] = {"dask": _dask, "ray": _ray, "spark": _spark, "pytorch": _pytorch}

@@ -17,6 +17,8 @@ from flyteidl2.core.tasks_pb2 import Resources
 from google.protobuf.json_format import MessageToDict
 
 from wingbeat.machine import LaunchSpec
+from wingbeat.machine.system.accounts import other_users
+from wingbeat.machine.system.port_guard import EXPOSED_VARIABLE
 from wingbeat.network.certificates import self_signed
 from wingbeat.plugins.attempt.pods import Pod, read_pod
 from wingbeat.plugins.common.quantities import parse_quantity
@@ -28,6 +30,7 @@ DRIVER = Path(__file__).with_name("driver.py")
 CLUSTERED = "clustered-task"
 MAX_WORKERS = max(16, os.cpu_count() or 1)
 """Caps Dask's workers and Ray's logical CPUs. Each is a process, and a task may declare hundreds."""
+NAMED_USERS = 3
 _SPARK_CLUSTER = ("spark.master", "spark.submit.deployMode", "spark.kubernetes.", "spark.dynamicAllocation.")
 _SPARK_DRIVER_ENV = "spark.kubernetes.driverEnv."
 _JVM_OVERHEAD = 384
@@ -74,16 +77,19 @@ class LocalJob(msgspec.Struct, kw_only=True):
         memory += sum(group.replicas * (group.memory or memory) for group in self.workers)
         return math.ceil((cpus or self.ranks or 1) + more), memory
 
-    def launch(self, spec: LaunchSpec, python: str) -> LaunchSpec:
+    def launch(self, spec: LaunchSpec, python: str, private_ports: bool = False) -> LaunchSpec:
         """`spec` with the driver around its command."""
         env = {pair.key: pair.value for pod in self.pods for pair in pod.container.env}
         script = launcher.__file__ if self.nodes else str(DRIVER)
         options = self.options | ({"certificate": _certificate()} if self.framework == "dask" else {})
+        exposed = ", ".join(other_users()[:NAMED_USERS]) if private_ports else ""
+        # Options can hold credentials, and other users can list a process's arguments.
+        ours = {"_WINGBEAT_FRAMEWORK_OPTIONS": json.dumps(options), EXPOSED_VARIABLE: exposed}
         return msgspec.structs.replace(
             spec,
             argv=(python, script, str(COPYING_SCRIPT), self.framework, *spec.argv),
-            # Options can hold credentials, and other users can list a process's arguments.
-            env={**spec.env, **env, **self.env, "_WINGBEAT_FRAMEWORK_OPTIONS": json.dumps(options)},
+            env={**spec.env, **env, **self.env, **ours},
+            private_ports=private_ports,
             gpus=spec.gpus * max(self.replicas, 1) + self.worker_gpus,
             memory_limit=spec.memory_limit * (1 if self.allocated else self.replicas),
         )

@@ -181,6 +181,7 @@ def _clustered(adapter: str, argv: list[str]) -> None:
 
 def main(adapter: str, framework: str, *argv: str) -> None:
     sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() != Path(__file__).resolve().parent]
+    runpy.run_path(str(Path(__file__).with_name("driver.py")))["refuse_open_ports"]("the ranks")
     runpy.run_path(adapter)["extend_to_children"](os.environ)
     {"pytorch": _pytorch, "clustered": _clustered}[framework](adapter, list(argv))
 
