@@ -8,6 +8,7 @@ No image, no isolation: what it shows is that a pod's command and variables are 
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
 import datetime as dt
 import itertools
@@ -93,6 +94,14 @@ class Node:
         ):
             self._running[uid] = asyncio.create_task(self._container(pod))
 
+    async def _value(self, variable: Any, fields: dict[str, str]) -> str:
+        source = variable.get("valueFrom", {})
+        if secret := source.get("secretKeyRef"):
+            path = f"{self._path.removesuffix('pods')}secrets/{secret['name']}"
+            data = json.loads(await self._client.request("GET", path))["data"]
+            return base64.b64decode(data[secret["key"]]).decode()
+        return fields[source["fieldRef"]["fieldPath"]] if source else variable.get("value", "")
+
     async def _container(self, pod: Any) -> None:
         name = pod["metadata"]["name"]
         container = pod["spec"]["containers"][0]
@@ -104,10 +113,7 @@ class Node:
         # Others may run the same tests on this computer.
         address = f"127.{os.getpid() >> 8 & 255}.{os.getpid() & 255}.{next(self._numbers) % 253 + 2}"
         fields = {"metadata.name": name, "status.podIP": address}
-        variables = {
-            each["name"]: each["value"] if "value" in each else fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
-            for each in container["env"]
-        }
+        variables = {each["name"]: await self._value(each, fields) for each in container["env"]}
         program, *words = [*container.get("command", []), *container.get("args", [])]
         begin, log = _now(), Log()
         self.logs[name] = log

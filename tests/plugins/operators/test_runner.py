@@ -42,6 +42,7 @@ async def look(runner):
 
     client = SimpleNamespace(request=request)
     cluster = Cluster(
+        credentials=None,
         client=client,
         storage=EmptyStorage(),
         namespace="flyte",

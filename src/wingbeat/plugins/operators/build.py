@@ -20,6 +20,7 @@ from wingbeat.plugins.pod import (
     Role,
     build_pod,
 )
+from wingbeat.plugins.pod.credentials import is_credential
 from wingbeat.resources import ObjectMeta
 
 _NOBODYS = "shared"
@@ -69,6 +70,8 @@ def build_job(
 
     def shared_part(role: Role) -> Json:
         body = pod(role, _nobodys(context))
+        for container in [*body["spec"]["containers"], *(body["spec"].get("initContainers") or [])]:
+            container["env"] = [each for each in container["env"] if not is_credential(each)]
         specs.append(body["spec"])
         about = body["metadata"]
         labels = {key: value for key, value in about["labels"].items() if key not in _OF_ACTIONS}

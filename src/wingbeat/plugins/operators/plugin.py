@@ -31,6 +31,7 @@ from wingbeat.plugins.pod import (
     service_name,
 )
 from wingbeat.plugins.pod.classify import ended_with
+from wingbeat.plugins.pod.editor import refuse_editor
 from wingbeat.plugins.pod.ending import DELETED, deleted
 from wingbeat.plugins.pod.nodes import released, tolerate_lost_node
 from wingbeat.plugins.pod.watch import REMEMBERED_DELETIONS
@@ -206,6 +207,8 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         )
         self.cluster.pods.kueue.submit(built.body, context.queue, self._kind.suspend_field)
         for spec in built.specs:
+            if self._secrets is not None:  # Beside Flyte, the job is as its executor makes it.
+                refuse_editor(spec, context)
             tolerate_lost_node(spec, self._settings)
             await self._give_secrets(context, spec)
         if refusal := await oversized_pod(self._client, self._namespace, built):

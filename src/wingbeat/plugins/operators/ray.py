@@ -30,6 +30,7 @@ from wingbeat.plugins.operators.kinds import (
     succeeded,
 )
 from wingbeat.plugins.pod import Role, Verdict, from_template
+from wingbeat.plugins.pod.credentials import is_credential
 from wingbeat.resources import ErrorKind
 
 HEAD, WORKER, SUBMITTER = "ray-head", "ray-worker", "ray-job-submitter"
@@ -110,9 +111,15 @@ def _shared_cluster(job: Job, asked: ray_pb2.RayCluster) -> Json:
 
 
 def _missing(container: Json, shared: Json) -> dict[str, str]:
-    """Variables of the task that the head of a shared cluster does not have."""
+    """Variables of the task that the head of a shared cluster does not have. A credential is only a reference to the
+    submitter's variable, which the kubelet expands in that pod's command."""
     head = main_container(shared["spec"]["headGroupSpec"]["template"], HEAD)["env"]
-    return {entry["name"]: entry["value"] for entry in container["env"] if "value" in entry and entry not in head}
+    references = {entry["name"]: f"$({entry['name']})" for entry in container["env"] if is_credential(entry)}
+    return {
+        entry["name"]: entry["value"]
+        for entry in container["env"]
+        if "value" in entry and (entry not in head or entry["value"] in references.values())
+    } | references
 
 
 def _with_variables(environment: str, variables: dict[str, str]) -> str:

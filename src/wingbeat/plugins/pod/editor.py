@@ -11,7 +11,7 @@ from wingbeat.execution.debugging import EDITOR_READY, EDITOR_VARIABLE, debug_va
 from wingbeat.plugins.pod.patched import run_patched
 from wingbeat.plugins.pod.pods import Pod
 from wingbeat.plugins.pod.settings import Json
-from wingbeat.plugins.protocol import Transition
+from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
 from wingbeat.resources.event_data import Editor
 from wingbeat.sdk.runtime import editor
@@ -22,18 +22,49 @@ ANNOTATION = "wingbeat.dev/editor"
 
 
 def protect_editor(pod: Json, context: TaskExecutionContext, key: Callable[[], bytes] | None) -> None:
-    """Without a key, or for a command other than the SDK's, the pod stays as Flyte's executor would make it."""
-    if key is None or context.id.action != "a0":
-        return
-    for container in pod["spec"]["containers"]:
-        variables = {entry["name"]: entry.get("value", "") for entry in container["env"]}
-        if debug_variable(variables, [EDITOR_VARIABLE]) and run_patched(container, "a0", editor):
+    """With a key, the editor has a password that the gateway supplies. Without one, it listens on loopback only, for
+    `kubectl port-forward`. Raises PermanentPluginError."""
+    for container in _debugged(pod["spec"], context):
+        if not run_patched(container, "a0", editor):
+            if any("a0" in word.split() for part in ("command", "args") for word in container.get(part) or []):
+                raise _unprotected("a task whose pod template puts a command in front of a0")
+        elif key is None:
+            container["env"] += [
+                {"name": editor.ADDRESS_VARIABLE, "value": f"127.0.0.1:{PORT}"},
+                {"name": editor.PASSWORD_VARIABLE, "value": ""},
+            ]
+            container.pop("readinessProbe", None)
+        else:
             container["env"] += [
                 {"name": editor.ADDRESS_VARIABLE, "value": f"0.0.0.0:{PORT}"},
                 {"name": editor.PASSWORD_VARIABLE, "value": editor_password(key(), context.id.run_id)},
             ]
             container["readinessProbe"] = {"httpGet": {"path": "/healthz", "port": PORT}, "periodSeconds": 2}
             pod["metadata"]["annotations"][ANNOTATION] = container["name"]
+
+
+def refuse_editor(spec: Json, context: TaskExecutionContext) -> None:
+    """For the pods of a job, whose operator writes their command. Raises PermanentPluginError."""
+    if _debugged(spec, context):
+        raise _unprotected(f"a task of type {context.template.type!r}")
+
+
+def _debugged(spec: Json, context: TaskExecutionContext) -> list[Json]:
+    """The containers in which the SDK would start an editor."""
+    return [
+        each
+        for each in spec["containers"]
+        if context.id.action == "a0"
+        and debug_variable({entry["name"]: entry.get("value", "") for entry in each["env"]}, [EDITOR_VARIABLE])
+    ]
+
+
+def _unprotected(what: str) -> PermanentPluginError:
+    return PermanentPluginError(
+        "DebugUnsupported",
+        f"the editor of {what} would offer a shell to every pod of the cluster. Start a plain task with --debug, or "
+        "debug in your own terminal with --tracked",
+    )
 
 
 def announce_editor(transition: Transition, context: TaskExecutionContext, pod: Pod) -> Transition:

@@ -24,6 +24,7 @@ from wingbeat.plugins.pod import withdrawal
 from wingbeat.plugins.pod.build import FINALIZER, LABEL_ATTEMPT, LABEL_GENERATION
 from wingbeat.plugins.pod.capacity import PodCapacity
 from wingbeat.plugins.pod.classify import Verdict, ended_with
+from wingbeat.plugins.pod.credentials import CredentialSecrets, run_holder
 from wingbeat.plugins.pod.ending import deleted
 from wingbeat.plugins.pod.kueue import LABEL_QUEUE
 from wingbeat.plugins.pod.names import pod_name
@@ -59,16 +60,22 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     secrets: ClusterSecrets | None
     """None: a webhook of the cluster has to put them into pods."""
     pods: PodWatch
+    credentials: CredentialSecrets
     owner: NamespaceOwner | None = None
     """For pods that would have no owner."""
     capacity: PodCapacity | None = None
     """Without it, pending pods have no limit, and an action that a quota refuses tries again by itself."""
 
-    async def check_creation(self, context: TaskExecutionContext, kind: str, body: Json) -> None:
-        """Raises NotYet for an object that must not be sent to the API server, now or ever."""
+    async def prepare_creation(self, context: TaskExecutionContext, kind: str, body: Json, holder: str = "") -> None:
+        """Move the credentials of `body` into a Secret, which lasts as long as the pod `holder`, or else the run.
+        Raises NotYet for an object that must not be sent to the API server, now or ever."""
         capacity = self.capacity
         if refusal := too_large(body, kind) or (capacity and await capacity.reserved(context, self.namespace)):
             raise NotYet(refusal)
+        try:
+            await self.credentials.extract(body, holder or run_holder(context.id), recheck=bool(context.generation))
+        except (ApiError, Unreachable) as error:
+            raise NotYet(refused(error, "Secret", "for its credentials")) from error
 
 
 class NotYet(Exception):
@@ -289,7 +296,7 @@ class KubernetesPlugin(BasePlugin, abc.ABC, Generic[T]):
         template = await self._pod_template(context.template.metadata.pod_template_name)
         try:
             body = await self._build(context, template)
-            await self.cluster.check_creation(context, self.kind, body)
+            await self.cluster.prepare_creation(context, self.kind, body)
         except NotYet as wait:
             return wait.transition
         try:

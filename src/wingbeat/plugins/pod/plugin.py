@@ -20,6 +20,7 @@ from wingbeat.plugins.pod.build import build_pod
 from wingbeat.plugins.pod.capacity import PodCapacity
 from wingbeat.plugins.pod.classify import STARTING, Verdict, classify, ended_with, last_verdict, terminating
 from wingbeat.plugins.pod.copilot import uploaded
+from wingbeat.plugins.pod.credentials import CredentialSecrets
 from wingbeat.plugins.pod.editor import announce_editor, protect_editor
 from wingbeat.plugins.pod.ending import disruption_of, with_cause
 from wingbeat.plugins.pod.kueue import Queues
@@ -92,6 +93,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
                 settings=settings or PodSettings(),
                 secrets=secrets,
                 pods=self._pods,
+                credentials=CredentialSecrets(client, namespace),
                 owner=owner,
                 capacity=capacity,
             )
@@ -255,7 +257,8 @@ class PodPlugin(KubernetesPlugin[Pod]):
             secrets_follow=self._secrets is not None,
         )
         self._pods.kueue.submit(body, context.queue)
-        protect_editor(body, context, self._editor_key)
+        if self._editor_key or self._secrets is not None:  # Beside Flyte, the pod is as its executor makes it.
+            protect_editor(body, context, self._editor_key)
         hooks = await self._replay.store(self._storage, context, self.cluster.contract)
         self._replay.add(body, context, self.cluster.contract, hooks)
         tolerate_lost_node(body["spec"], self._settings)

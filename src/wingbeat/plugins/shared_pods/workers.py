@@ -163,7 +163,7 @@ class PodWorkers(WarmProcesses[End]):
                     key_digest=hashlib.sha256(await self._show(name)).hexdigest(),
                     contract=self._cluster.contract,
                 )
-                await self._cluster.check_creation(context, "pod", body)
+                await self._cluster.prepare_creation(context, "pod", body, holder=name)
                 if self._cluster.owner is not None:
                     await self._cluster.owner.adopt(body)
                 await self._cluster.client.request("POST", PODS.path(self._cluster.namespace), body=body)

@@ -29,6 +29,7 @@ from ..runtime.folder_uploads import install as install_uploads
 from ..runtime.local_outputs import install as install_local_outputs
 from ..runtime.masking import FEATURE as MASKING
 from ..runtime.masking import install as install_masking
+from ..runtime.masking import mask_output
 from ..runtime.queues import FEATURE as QUEUES
 from ..runtime.queues import NEEDS as QUEUE_NEEDS
 from ..runtime.queues import install as install_queues
@@ -519,6 +520,7 @@ def enable(options: str = "") -> None:
 
 
 if __name__ == "__main__":
+    mask_output()
     enable()
     del sys.argv[0]
     import_module("flyte._bin.runtime").main()

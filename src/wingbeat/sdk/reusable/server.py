@@ -45,6 +45,7 @@ from ..needs import unmet
 from ..replay.hooks import enable as enable_replay
 from ..replay.hooks import install as install_hooks
 from ..runtime.imports import IMPORTS
+from ..runtime.masking import mask_output
 from ..runtime.ports import notice_silence as notice_silence
 from ..runtime.termination import SIGTERM
 from .execution import NEEDS, TaskRunner, follow_attempts, repeat_names, separate_conditions
@@ -308,6 +309,8 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
     for adapter in adapters:
         if why_not := runpy.run_path(adapter)["install"]():
             print(f"wingbeat: {adapter}: {why_not}", file=sys.stderr)
+    if path.isdigit():
+        mask_output()
     install_hooks()
     follow_attempts()
     separate_conditions()
@@ -317,6 +320,8 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
     async def serve() -> int:
         worker = Worker(path, int(concurrency))
         sys.stdout, sys.stderr = Stream(worker.output, 1), Stream(worker.output, 2)
+        if path.isdigit():
+            mask_output()
         return await worker.serve(ready)
 
     # Threads of user code may never end; nothing here waits for them.

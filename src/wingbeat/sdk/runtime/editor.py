@@ -15,6 +15,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from .output_masking import install as mask_output
+
 ADDRESS_VARIABLE, PASSWORD_VARIABLE = "_WINGBEAT_EDITOR_ADDRESS", "_WINGBEAT_EDITOR_PASSWORD"
 PATH_VARIABLE = "_WINGBEAT_EDITOR_PATH"
 PROGRAM = "code-server"
@@ -51,10 +53,11 @@ def install() -> None:
 
 
 def _override_options(address: str, password: str) -> None:
-    """With a script of the same name, first on PATH. The last occurrence of an option counts."""
+    """With a script of the same name, first on PATH. The last occurrence of an option counts. Only an editor on the
+    loopback interface of a pod has an empty password."""
     folder = Path(tempfile.mkdtemp())
     (config := folder / "config.yaml").write_text(json.dumps({"hashed-password": password}))
-    options = ["--auth", "password", "--bind-addr", address, "--config", str(config)]
+    options = ["--auth", "password" if password else "none", "--bind-addr", address, "--config", str(config)]
     options += ["--session-socket", str(folder / "socket"), "--disable-telemetry", "--disable-update-check"]
     options.append("--ignore-last-opened")  # Or it opens the folder of an earlier session with the same home.
     (script := folder / PROGRAM).write_text(
@@ -69,6 +72,7 @@ def _override_options(address: str, password: str) -> None:
 
 
 if __name__ == "__main__":
+    mask_output()
     install()
     del sys.argv[0]
     import_module("flyte._bin.runtime").main()

@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import Any
 
 from .optimizations import starting_one_task
+from .output_masking import install as mask_output
 
 HOOKS_VARIABLE = "_WINGBEAT_HOOKS"
 """The SHA-256 digest and the URI of the hooks' `bundle.library`, with a space between them."""
@@ -23,6 +24,7 @@ async def _enable(digest: str, uri: str) -> None:
         raise import_module("flyte.errors").RuntimeSystemError("ReplayUnavailable", message) from error
     exec(zlib.decompress(data), {})
     sys.modules["_wingbeat.sdk.replay.hooks"].enable()
+    sys.modules["_wingbeat.sdk.runtime.masking"].mask_output()  # With the secrets, whose rules are too large for a pod.
 
 
 def install() -> None:
@@ -43,6 +45,7 @@ def install() -> None:
 
 
 if __name__ == "__main__":
+    mask_output()
     with starting_one_task(own_folder=False):
         install()
     del sys.argv[0]

@@ -9,6 +9,8 @@ import functools
 from typing import Any
 
 from ..needs import installed, unmet
+from .output_masking import install as install_output_masking
+from .secret_forms import forms
 from .secret_values import SOURCES_VARIABLE as SOURCES_VARIABLE
 from .secret_values import masked as masked
 from .secret_values import read_secrets
@@ -25,6 +27,11 @@ def _mask(error: Any) -> Any:
     values = read_secrets()
     error.message, error.code = masked(error.message, values), masked(error.code, values)
     return error
+
+
+def mask_output() -> None:
+    """In a pod, where no process of ours is between the task and its log."""
+    install_output_masking(form for value in read_secrets() for form in forms(value))
 
 
 def install() -> str:

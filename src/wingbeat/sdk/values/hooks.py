@@ -14,6 +14,7 @@ from typing import Any
 from ..guards import install_or_refuse
 from ..needs import replace, replace_coroutine, unmet
 from ..runtime.deferred import after_import
+from ..runtime.output_masking import install as mask_output
 from .deployed import keeping_schema, real_class, with_any_items
 from .enum_names import with_members
 from .fields import is_model
@@ -182,6 +183,7 @@ def install() -> None:
 
 
 if __name__ == "__main__":
+    mask_output()
     install_or_refuse(FEATURE, NEEDS, install)
     del sys.argv[0]
     import_module("flyte._bin.runtime").main()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from wingbeat.concurrency.supervisor import Supervisor
@@ -37,6 +38,9 @@ class NamespacePlugins:
         supervisor.start("pod finalizers", finalizers.run, leader_only=True)
         leftovers = Leftovers(self.cluster, [self.pod, *self.operators], live)
         supervisor.start("finished pods", leftovers.run, leader_only=True)
+        if self.cluster.secrets is not None:  # Beside Flyte, pods have no credentials of ours.
+            sweep = partial(self.cluster.credentials.run, live, lambda name: self.pod.cache.get(name) is not None)
+            supervisor.start("expired credentials", sweep, leader_only=True)
         return finalizers
 
     async def run_shared_pods(self) -> None:
