@@ -24,14 +24,13 @@ os.close(listener)
 os.execv(sys.executable, [sys.executable, "-u", "-c", sys.argv[2]])
 """
 LISTEN = """
-import os, select, signal, socket
+import contextlib, os, select, signal, socket
 listener = socket.create_server(("", 0), family=socket.AF_INET6, dualstack_ipv6=True, backlog=4096)
 print(listener.getsockname()[1])
 def serve(connection, address):
-    with connection:
-        if data := connection.recv(100):
-            print(data.decode())
-            connection.sendall(f"{address[0]} {address[1]} {connection.get_inheritable()}".encode())
+    with connection, contextlib.suppress(ConnectionResetError):
+        print(connection.recv(100).decode())
+        connection.sendall(f"{address[0]} {address[1]} {connection.get_inheritable()}".encode())
 """
 BLOCKING = LISTEN + "while True: serve(*listener.accept())"
 EDGE_TRIGGERED = (
@@ -135,6 +134,19 @@ def test_a_client_that_has_hung_up_is_not_taken_for_the_owner():
         print(file=process.stdin, flush=True)
         assert answer(client)
         assert process.stdout.readline() == "owner\n"
+
+
+def test_the_trees_own_clients_may_hang_up_before_they_are_accepted():
+    program = """
+import socket
+listener = socket.create_server(("127.0.0.1", 0), backlog=1000)
+for number in range(500):
+    with socket.create_connection(listener.getsockname()) as client:
+        client.sendall(str(number).encode())
+print(sum(int(listener.accept()[0].makefile().read()) for _ in range(500)))
+"""
+    with guarded(program) as (_, printed):
+        assert printed == sum(range(500))
 
 
 def test_no_connection_is_lost_while_signals_interrupt_the_calls():

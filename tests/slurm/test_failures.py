@@ -197,7 +197,7 @@ def test_an_address_that_nodes_cannot_reach_is_named_by_the_task_and_by_doctor(c
         error = server.go("jobs", "double", "--number", "1")["root"]["error"]
         assert re.search(r"node\d cannot reach the server at head:\d+.*slurm_address", error["message"]), error
         report = server.wingbeat("doctor", check=False)
-        assert report.code == 1 and re.search(r"FAIL +probe job +node\d cannot reach head:7878", report.out), report
+        assert report.code == 1 and re.search(r"FAIL +probe job +node\d cannot reach head:\d+", report.out), report
 
 
 def test_the_first_line_of_an_error_has_the_failure_of_the_set_up_script(cluster):

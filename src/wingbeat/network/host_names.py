@@ -8,6 +8,8 @@ from collections.abc import Iterable
 from urllib.parse import urlsplit
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
+RELAY_HOST = "127.0.0.2"
+"""Where a Slurm job's tasks find the API on their node, with the data port next to it. See slurm/node/relay.py."""
 EVERYWHERE = ("", "0.0.0.0", "::")
 
 
@@ -45,7 +47,7 @@ class HostNames:
 
     def accepts_at_any_port(self, name: str) -> bool:
         """An address cannot be rebound, and port forwarding or a NodePort changes both it and the port."""
-        return self._remote and (name == "localhost" or _address(name) is not None)
+        return name == RELAY_HOST or (self._remote and (name == "localhost" or _address(name) is not None))
 
 
 def _address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -110,6 +110,7 @@ def launch_request(
         "rank_socket": rank_socket,
         "marker": marker,
         "apps": apps,
+        "relay": True,
         "service": spec.service and msgspec.structs.asdict(spec.service) | {"probe": PROBE_PROTOCOL},
     }
 

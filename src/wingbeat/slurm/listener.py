@@ -28,9 +28,11 @@ from wingbeat.slurm.jobs import End, Phase, refusal
 from wingbeat.slurm.lifecycle import dismissal
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.protocol import Hello
+from wingbeat.slurm.node.relay import Streams, splice
 from wingbeat.slurm.table import Job, JobTable
 
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+FindService = Callable[[str], tuple[str, int]]
+"""The address on this node of a `Hello.relay`."""
 FindLogMask = Callable[[str], Awaitable[Mask]]
 """The mask of the run that the log at a path belongs to. Raises OSError."""
 HELLO_SECONDS = 30.0
@@ -82,6 +84,7 @@ class Listener:
         self._workers: dict[str, asyncio.Queue[Streams]] = {}
         self.find_mask: FindLogMask | None = None
         """A supervisor masks only its task's own secrets, so that a node gets no others."""
+        self.find_service: FindService | None = None
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext) -> int:
         """Returns the port. Raises OSError."""
@@ -109,9 +112,12 @@ class Listener:
         try:
             async with asyncio.timeout(HELLO_SECONDS):
                 if not hmac.compare_digest(await reader.readexactly(len(self._key)), self._key.encode()):
-                    return
+                    return None
                 hello = msgspec.json.decode(await reader.readline(), type=Hello)
             notice_silence(writer)
+            if hello.relay and self.find_service:
+                service = await asyncio.open_connection(*self.find_service(hello.relay))
+                return await splice((reader, writer), service)
             job = self._table.submitted.get((hello.name, hello.index))
             if hello.protocol != protocol.VERSION:
                 why = f"this server has version {protocol.VERSION} of the job protocol, not {hello.protocol}"

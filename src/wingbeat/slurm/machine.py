@@ -26,7 +26,7 @@ from wingbeat.slurm.environment import launch_request
 from wingbeat.slurm.events import Killed, On, Withdrawn
 from wingbeat.slurm.files import JobFiles, Records
 from wingbeat.slurm.jobs import JobState, Record
-from wingbeat.slurm.listener import FindLogMask, Listener
+from wingbeat.slurm.listener import FindLogMask, FindService, Listener
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.poller import Poller
 from wingbeat.slurm.reasons import lacks_capacity
@@ -84,6 +84,9 @@ class SlurmMachine:
     def mask_logs(self, find: FindLogMask) -> None:
         """Call it before `start`."""
         self._listener.find_mask = find
+
+    def relay_to(self, find: FindService) -> None:
+        self._listener.find_service = find
 
     async def start(self) -> None:
         await self._table.load()

@@ -39,6 +39,7 @@ class Child:
         self.ready_pipe = -1
         self.report = b""
         self.redirect: Any = None
+        self.port_guard: port_guard.PortGuard | None = None
         self.ready = False
         self.watch_threads = False
         self.pid = 0
@@ -121,7 +122,7 @@ class ChildMonitor(ControlServer):
             self.selector.unregister(ours)
             with ours, contextlib.suppress(OSError):
                 for descriptor in socket.recv_fds(ours, 1, 1)[1]:
-                    guard = port_guard.PortGuard(descriptor, ask_peer)
+                    guard = child.port_guard = port_guard.PortGuard(descriptor, ask_peer)
                     self.selector.register(guard.descriptor, selectors.EVENT_READ, lambda _, g=guard: answer(g))
 
         self.selector.register(ours, selectors.EVENT_READ, take_over)

@@ -7,6 +7,7 @@ belongs to this user. The data then flows without the supervisor. Standard libra
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
 import functools
 import os
@@ -24,7 +25,11 @@ from .socket_owners import peer_uid
 EXPOSED_VARIABLE = "_WINGBEAT_PORTS_OPEN_TO"
 """The users who can reach a launch's ports. Whatever closes the ports empties it."""
 TRIAL_SECONDS = 30.0
+MOST_CONNECTIONS = 4096
+MOST_CONNECTING = 256
 Address = tuple[str, int]
+Ends = tuple[Address, Address]
+"""The source and destination of a connection."""
 AskPeer = Callable[[Address, Address, Callable[[bool], None]], None]
 """Given the source and destination of a connection that no process of this machine holds, calls back with whether to
 admit it."""
@@ -32,18 +37,68 @@ admit it."""
 
 def enter() -> int:
     """Put this process, and all that it starts, under a `PortGuard`. Returns its descriptor. Raises OSError."""
-    return seccomp.install("accept", "accept4", "bind", interruptible=True)
+    return seccomp.install("accept", "accept4", "bind", "connect", interruptible=True)
 
 
 def admit_other_machines(source: Address, destination: Address, decide: Callable[[bool], None]) -> None:
     """They reach only the ports that a program has opened to the network on purpose. A client on this machine that has
-    already closed its socket could be anyone."""
+    closed its socket, and is not of the tree, could be anyone."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in source[0] else socket.AF_INET) as probe:
             probe.bind((source[0], 0))
     except OSError as error:
         return decide(error.errno == errno.EADDRNOTAVAIL)
     return decide(False)
+
+
+class Outgoing:
+    """The latest connections that the tree has made, because the kernel names no owner once a client has closed.
+
+    A duplicate keeps each socket open from its `connect` until it is on the list, so there is no gap."""
+
+    def __init__(self) -> None:
+        self.events = select.epoll()
+        self._connecting: dict[int, socket.socket] = {}
+        self._made: dict[Ends, None] = {}
+
+    def watch(self, client: socket.socket) -> None:
+        """Before it connects."""
+        self.events.register(client, select.EPOLLOUT | select.EPOLLET)
+        self.update()  # It is reported once as it is now. The next event is the outcome.
+        self._connecting[client.fileno()] = client
+        if len(self._connecting) > MOST_CONNECTING:
+            self._release(next(iter(self._connecting)))
+
+    def update(self) -> None:
+        for descriptor, _ in [] if self.events.closed else self.events.poll(0, MOST_CONNECTING + 1):
+            if descriptor in self._connecting:
+                self._release(descriptor)
+
+    def _release(self, descriptor: int) -> None:
+        self.events.unregister(descriptor)
+        with self._connecting.pop(descriptor) as client, contextlib.suppress(OSError):  # It has not connected.
+            self._made[_plain(client.getsockname()), _plain(client.getpeername())] = None
+        if len(self._made) > MOST_CONNECTIONS:
+            del self._made[next(iter(self._made))]
+
+    def owner(self, ends: Ends) -> int | None:
+        """The user at the source, if that is on this machine and known. The list answers once for each connection."""
+        self.update()
+        if ends not in self._made:
+            return peer_uid(*ends)
+        del self._made[ends]
+        owner = peer_uid(*ends)
+        return os.geteuid() if owner is None else owner
+
+    def made(self) -> list[Ends]:
+        """Those that nobody has asked about."""
+        self.update()
+        return list(self._made)
+
+    def close(self) -> None:
+        for descriptor in list(self._connecting):
+            self._release(descriptor)
+        self.events.close()
 
 
 class _Accept:
@@ -86,6 +141,8 @@ class PortGuard:
         self._listener, self._ask_peer = listener, ask_peer
         self._events = select.epoll()
         self._events.register(listener, select.EPOLLIN)
+        self.outgoing = Outgoing()
+        self._events.register(self.outgoing.events, select.EPOLLIN)
         self.descriptor = self._events.fileno()
         self._waiting: dict[int, _Accept] = {}
         """Calls that wait for a connection, by our descriptor of the listening socket."""
@@ -94,6 +151,7 @@ class PortGuard:
 
     def answer(self) -> bool:
         """False when the tree has no process left."""
+        self.outgoing.update()
         for descriptor, _ in self._events.poll(0):
             if descriptor in self._waiting:
                 self._resume(self._stop_waiting(descriptor))
@@ -114,6 +172,7 @@ class PortGuard:
         for connections in self._undelivered.values():
             for connection, _ in connections:
                 connection.close()
+        self.outgoing.close()
         self._events.close()
         os.close(self._listener)
         self._listener = -1
@@ -126,12 +185,15 @@ class PortGuard:
         if call.name == "bind":
             return call.proceed()
         try:
-            listener = seccomp.socket_of(call.thread, call.arguments[0])
+            theirs = seccomp.socket_of(call.thread, call.arguments[0])
         except OSError as error:
-            return call.fail(error.errno or errno.EACCES)
-        if listener.family in (socket.AF_INET, socket.AF_INET6) and listener.type == socket.SOCK_STREAM:
-            return self._resume(_Accept(call, listener))
-        listener.close()
+            return call.proceed() if call.name == "connect" else call.fail(error.errno or errno.EACCES)
+        if theirs.family not in (socket.AF_INET, socket.AF_INET6) or theirs.type != socket.SOCK_STREAM:
+            theirs.close()
+        elif call.name == "connect":
+            self.outgoing.watch(theirs)
+        else:
+            return self._resume(_Accept(call, theirs))
         return call.proceed()
 
     def _resume(self, accept: _Accept) -> None:
@@ -160,7 +222,7 @@ class PortGuard:
     def _check(self, accept: _Accept, connection: socket.socket, source: Address) -> None:
         ends = _plain(source), _plain(connection.getsockname())
         decide = functools.partial(self._decide, accept, connection, source)
-        if (owner := peer_uid(*ends)) is None:
+        if (owner := self.outgoing.owner(ends)) is None:
             self._ask_peer(*ends, decide)
         else:
             decide(owner == os.geteuid())
@@ -169,10 +231,7 @@ class PortGuard:
         if self._listener < 0:
             connection.close()
             accept.listener.close()
-        elif admitted:
-            self._deliver(accept, connection, source)
-        elif accept.blocks:  # The caller may have polled, and must not hang: it gets a connection without data.
-            _discard_data(connection)
+        elif admitted or (accept.blocks and _reset(connection)):
             self._deliver(accept, connection, source)
         else:
             connection.close()
@@ -211,13 +270,9 @@ def _socket_address(family: int, address: tuple[Any, ...]) -> bytes:
     return head + struct.pack("!I", flow) + packed + struct.pack("I", scope)
 
 
-def _discard_data(connection: socket.socket) -> None:
-    """The kernel resets the connection if more arrives."""
-    with contextlib.suppress(OSError):
-        connection.shutdown(socket.SHUT_RDWR)
-    with contextlib.suppress(OSError):
-        while connection.recv(1 << 16, socket.MSG_DONTWAIT):
-            pass
+def _reset(connection: socket.socket) -> bool:
+    """Discards what has arrived, so that a read fails. That is what connecting to AF_UNSPEC does."""
+    return not ctypes.CDLL(None).connect(connection.fileno(), bytes(16), 16)
 
 
 @functools.cache

@@ -32,7 +32,7 @@ from wingbeat.control.rpc.codec import intercept, mount, paths_of
 from wingbeat.control.rpc.errors import ErrorInterceptor
 from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
-from wingbeat.network.host_names import HostNames
+from wingbeat.network.host_names import RELAY_HOST, HostNames
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.access import app_login
 from wingbeat.server.access.certificate import Certificate
@@ -162,8 +162,10 @@ class ClientLinks:
 
     def signer(self) -> Signer:
         client, signer = current_client.get(), copy.copy(self._server.signer)
-        host = urlsplit(f"//{client.host}").hostname or ""
-        address = f"{f'[{host}]' if ':' in host else host}:{self._server.port}"
+        called = urlsplit(f"//{client.host}")
+        host = called.hostname or ""
+        port = (called.port or 0) + 1 if host == RELAY_HOST and client.internal else self._server.port
+        address = f"{f'[{host}]' if ':' in host else host}:{port}"
         signer.base_url = f"http://{address}" if client.internal else self._external or f"https://{address}"
         return signer
 

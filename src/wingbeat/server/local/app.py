@@ -161,7 +161,7 @@ class Server(Assembly):
         if settings.slurm_folder and self.access:
             from wingbeat.server.local.slurm import SlurmBackend
 
-            self.slurm = SlurmBackend(settings, self.machine, self.access.workloads)
+            self.slurm = SlurmBackend(settings, self.machine, self.access.workloads, self.data_server)
             self._stack.push_async_callback(self.slurm.machine.stop)
             self.slurm.machine.mask_logs(self._log_masks.of_log)
             await self.slurm.start()

@@ -58,7 +58,7 @@ from wingbeat.slurm.node.tunnel import forward
 from wingbeat.slurm.plugins import OnSlurm, as_job
 from wingbeat.slurm.site import Site
 from wingbeat.slurm.syntax import check_commands
-from wingbeat.storage import Storage
+from wingbeat.storage import DataServer, Storage
 
 STATE = "slurm"
 """In the data folder."""
@@ -155,7 +155,7 @@ def _why_no_envoy() -> str:
 class SlurmBackend:
     """Raises SettingsError."""
 
-    def __init__(self, settings: Settings, local: LocalMachine, workloads: Workloads) -> None:
+    def __init__(self, settings: Settings, local: LocalMachine, workloads: Workloads, data: DataServer) -> None:
         assert local.confinement is not None
         self._settings, self._tls = settings, ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         site, state = prepare_site(settings), settings.data_dir / STATE
@@ -175,6 +175,8 @@ class SlurmBackend:
             quotas=settings.slurm_quotas == "on",
             optimize=settings.mode != "spawn",
         )
+        here = seen_from_here(settings.host).strip("[]")
+        self.machine.relay_to(lambda service: (here, data.port if service == "data" else settings.port or 0))
         self._local = local
         workloads.checks["process"] = credential_check(local, self.machine)
         self._endpoint = f"http://{site.address}:{settings.port}"

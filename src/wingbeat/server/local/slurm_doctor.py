@@ -7,7 +7,6 @@ import contextlib
 import socket
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
-from urllib.parse import urlsplit
 
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.slurm import STATE, prepare_site
@@ -57,10 +56,10 @@ def check_slurm(settings: Settings, timeout: float) -> Iterator[Result]:
 
 @contextlib.contextmanager
 def _ports(settings: Settings, site: Site) -> Iterator[list[int]]:
-    """Those of the running server, or else one of our own."""
+    """That of the running server, or else one of our own."""
     info, state = DataFolder(settings.data_dir).server(), settings.data_dir / STATE
     if info is not None and state.is_dir():
-        yield [urlsplit(info.endpoint).port or 0, Records(state).identity.port]
+        yield [Records(state).identity.port]
         return
     family = socket.AF_INET6 if ":" in settings.host else socket.AF_INET
     with socket.create_server((settings.host, site.port), family=family) as listener:
@@ -73,7 +72,7 @@ def _of_node(report: Report, request: Request) -> Iterator[Result]:
         (
             report.connection,
             f"{node} cannot reach",
-            "set slurm_address, port and slurm_port to what nodes can reach",
+            "set slurm_address and slurm_port to what nodes can reach",
         ),
         (
             report.folders,

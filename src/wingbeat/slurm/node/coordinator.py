@@ -174,6 +174,8 @@ class Coordinator(JobClient):
             self._owners.ask(node.writer, message, [each.writer for each in self._nodes if not each.ended])
         elif event == "owner":
             self._owners.take(node.writer, message)
+        elif event == "made":
+            self._owners.remember(message)
         elif event == "terminating":
             self._on_sigterm()
         elif event == "failed":

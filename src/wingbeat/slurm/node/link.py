@@ -19,6 +19,7 @@ import msgspec
 from wingbeat.sdk.runtime.ports import notice_silence
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.protocol import Hello, Server
+from wingbeat.slurm.node.relay import Streams
 
 BUSY_BYTES = 1 << 20
 BACKLOG_BYTES = 16 << 20
@@ -104,8 +105,8 @@ class Link:
             with contextlib.suppress(OSError):
                 os.utime(self._folder / f"{hello.name}.{hello.index}{protocol.OUTPUT}")
 
-    async def connect(self, *, worker: bool = False) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Raises OSError."""
+    async def connect(self, relay: str = "", *, worker: bool = False) -> Streams:
+        """The arguments are those of `Hello`. Raises OSError."""
         with contextlib.suppress(OSError, ValueError):  # A restarted server may have another address.
             self.server = self._read_server()
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -121,7 +122,9 @@ class Link:
         notice_silence(writer)
         self.own_address = writer.get_extra_info("sockname")[0]
         writer.write(self.server.key.encode())
-        protocol.send(writer, **msgspec.structs.asdict(msgspec.structs.replace(self._hello(), worker=worker)))
+        protocol.send(
+            writer, **msgspec.structs.asdict(msgspec.structs.replace(self._hello(), worker=worker, relay=relay))
+        )
         return reader, writer
 
     def _handle(self, message: dict[str, Any], writer: asyncio.StreamWriter) -> None:

@@ -12,10 +12,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from wingbeat.machine.forkserver.monitor import Child
 from wingbeat.machine.system.port_guard import Address
-from wingbeat.machine.system.socket_owners import peer_uid
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.link import Link
+from wingbeat.slurm.node.owners import ends_of
 from wingbeat.slurm.node.supervisor import JobSupervisor
 
 LONGEST_TEXT = 100_000
@@ -25,9 +26,11 @@ LONGEST_TEXT = 100_000
 class Member(JobSupervisor):
     def __init__(self, jobs: Path, name: str, index: int, folder: str, elapsed: float, **coordinator: Any) -> None:
         """`coordinator` has the fields in which it differs from the server that `jobs` names."""
-        server = Link(jobs, self._greeting, self._handle).server._replace(**coordinator)
+        to_server = Link(jobs, self._greeting, self._handle)
+        server = to_server.server._replace(**coordinator)
         Path(folder, protocol.SERVER_FILE).write_text(json.dumps(server._asdict()))
         super().__init__(Path(folder), name, index, folder, elapsed)
+        self._to_server = to_server
         self._task.ask_peer = self._ask_peer
         self._questions: dict[int, Callable[[bool], None]] = {}
         self._numbers = itertools.count()
@@ -49,9 +52,15 @@ class Member(JobSupervisor):
         self._questions[question := next(self._numbers)] = decide
         self._link.post(event="who", question=question, source=source, destination=destination)
 
+    def _on_exit(self, child: Child) -> None:
+        if child.port_guard is not None:
+            self._link.post(event="made", connections=child.port_guard.outgoing.made())
+        super()._on_exit(child)
+
     def _handle(self, message: dict[str, Any]) -> None:
         if message["op"] == "who":
-            own = peer_uid(tuple(message["source"]), tuple(message["destination"])) == os.geteuid()
+            guard = self._child.port_guard if self._child else None
+            own = guard is not None and guard.outgoing.owner(ends_of(message)) == os.geteuid()
             self._link.post(event="owner", question=message["question"], own=own)
         elif message["op"] == "owner":
             self._questions.pop(message["question"])(message["own"])

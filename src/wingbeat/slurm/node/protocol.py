@@ -18,7 +18,8 @@ The supervisor connects with TLS and sends the server's key, then one JSON objec
     -> usage      cpus, memory
     -> heartbeat  every minute; while it has no connection, it touches the job's output file instead
 
-After a `Hello` with `worker`, the connection carries the protocol of sdk/reusable/server.py instead.
+After a `Hello` with `worker`, the connection carries the protocol of sdk/reusable/server.py instead. After one with
+`relay`, it carries HTTP.
 """
 
 from __future__ import annotations
@@ -78,6 +79,8 @@ class Hello(msgspec.Struct, kw_only=True):
     """Seconds since the job started."""
     started: bool = False
     worker: bool = False
+    relay: str = ""
+    """One of relay.py's `SERVICES`."""
     environ: dict[str, str] = {}
     nodes: list[tuple[str, dict[str, str]]] = []
     """From a coordinator: `folder` and `environ` of each node. Its request has one for each, as `nodes`."""

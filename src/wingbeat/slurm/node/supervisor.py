@@ -22,7 +22,7 @@ from wingbeat.machine.system.processes import ProcessTable, Root
 from wingbeat.sdk.filesystem.removal import remove_tree
 from wingbeat.sdk.runtime import witness
 from wingbeat.sdk.runtime.freezes import FreezeDetector
-from wingbeat.slurm.node import protocol, tunnel
+from wingbeat.slurm.node import protocol, relay, tunnel
 from wingbeat.slurm.node.client import JobClient
 from wingbeat.slurm.node.task import Task
 
@@ -39,8 +39,9 @@ _LONGEST_FOLDER = 80
 class JobSupervisor(JobClient):
     def __init__(self, jobs: Path, name: str, index: int, folder: str, elapsed: float) -> None:
         super().__init__(jobs, name, index, folder, elapsed)
-        self._task = Task(self._link, lambda _: self._done.set())
+        self._task = Task(self._link, self._on_exit)
         self._child: Child | None = None
+        self._to_server = self._link
         self._out_of_memory = False
         # Without a cgroup of the job's own, the counter would include other jobs.
         events = limits.own_events()
@@ -70,6 +71,9 @@ class JobSupervisor(JobClient):
             return 0  # That is how a replica ends; sacct should not show a failure.
         return 1 if child is None or child.exit is None or child.exit["code"] != 0 else 0
 
+    def _on_exit(self, child: Child) -> None:
+        self._done.set()
+
     def _launch(self, request: dict[str, Any]) -> None:
         root, folder = self._hello.folder, Path(request["folder"])
         for each in (folder, Path(root, protocol.TMP)):
@@ -87,6 +91,8 @@ class JobSupervisor(JobClient):
         if request["apps"] and not self._connect_apps(protocol.AppsRoute(*request["apps"]), request):
             self._done.set()
             return
+        if request.get("relay") and relay.ENDPOINT_VARIABLE in request["env"]:
+            self._spawn(relay.serve(relay.listen(request["env"]), self._to_server.connect))
         request["env"] |= witness.start()
         self._task.do_launch(request)
         self._child = self._task.children[request["token"]]
