@@ -11,9 +11,10 @@ import yaml
 
 from wingbeat import __version__
 from wingbeat.cli.install import ADD_ADMIN
+from wingbeat.kubernetes.secrets import LABEL_MANAGED
 from wingbeat.server.kubernetes.chart.common import let
 from wingbeat.server.kubernetes.chart.deployment import free_settings
-from wingbeat.server.kubernetes.chart.render import REFUSED, templates
+from wingbeat.server.kubernetes.chart.render import CHOOSE_NAMESPACES, REFUSED, templates
 from wingbeat.server.kubernetes.chart.template import helm_lines
 from wingbeat.server.kubernetes.chart.values import Values
 from wingbeat.settings.flyte import pods_schema
@@ -80,6 +81,37 @@ KOURIER_CHECK = """\
 {{- if dig "data" "extauthz-host" "" $kourier | replace ":" "." | hasPrefix (printf "wingbeat.%s." $ns) }}
 {{- fail (print "Kourier asks Wingbeat about every request in the cluster, and this version does not answer it. "
   "Upgrade to 0.5.0 first, and finish 'Upgrade from the Kourier authorization check' in CHANGELOG.md") }}
+{{- end }}
+{{- end }}"""
+# An upgrade that would move tasks to their projects' namespaces looks for what they may use in Wingbeat's: objects that
+# are neither Wingbeat's, Helm's, Knative's or the cluster's own, nor named by a value.
+PROJECTS_CHECK = """\
+{{- if and $projects .Values.projects.create (semverCompare "<1.30-0" .Capabilities.KubeVersion.Version) }}
+{{- fail (print "a namespace per project needs Kubernetes 1.30. Set `projects.enabled` to false to keep one namespace, "
+  "or `projects.create` to false to create the namespaces yourself") }}
+{{- end }}
+{{- if and $projectsByDefault .Release.IsUpgrade }}
+{{- if not (contains "WINGBEAT_PROJECTS" (toJson (lookup "apps/v1" "Deployment" $ns "wingbeat").spec)) }}
+{{- $left := list }}
+{{- range $kind := list "PersistentVolumeClaim" "PodTemplate" "ServiceAccount" "ConfigMap" "Secret" "ResourceQuota" }}
+{{- range (lookup "v1" $kind $ns "").items }}
+{{- $name := .metadata.name }}
+{{- $own := regexMatch "^(wingbeat(-keys|-webhook|-database|-workers)?|kube-root-ca.crt|sh.helm.*)$" $name }}
+{{- $plain := and (eq $name "default") (not .imagePullSecrets) (not .metadata.annotations) }}
+{{- $managed := or .metadata.ownerReferences (hasKey (.metadata.labels | default dict) "MANAGED") }}
+{{- if not (or $own $plain $managed (and (ne $name "default") (contains (quote $name) (toJson $.Values)))) }}
+{{- $left = append $left (print $kind " " $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- range $group := list "ray.io/v1" "kubernetes.dask.org/v1" }}
+{{- if and ($.Capabilities.APIVersions.Has $group) (not $.Values.projects.ingressFrom) }}
+{{- $left = append $left (print "`projects.ingressFrom` for the operator of " $group) }}
+{{- end }}
+{{- end }}
+{{- if $left }}
+{{- fail (print "tasks would move to their projects' namespaces, which lack " (join ", " $left) ". CHOOSE") }}
+{{- end }}
 {{- end }}
 {{- end }}"""
 
@@ -161,7 +193,8 @@ def files() -> dict[str, str]:
     lines["checks"] = [
         f"{{{{- if {when.helm} }}}}{{{{ fail {json.dumps(why)} }}}}{{{{ end }}}}" for when, why in REFUSED
     ]
-    lines["checks"].append(KOURIER_CHECK)
+    projects_check = PROJECTS_CHECK.replace("MANAGED", LABEL_MANAGED).replace("CHOOSE", CHOOSE_NAMESPACES)
+    lines["checks"] += [KOURIER_CHECK, projects_check]
     sources = {name: let.declare("\n".join(each)) for name, each in lines.items()}
     return {
         "Chart.yaml": yaml.safe_dump(CHART, sort_keys=False),

@@ -13,6 +13,7 @@ from .conftest import Cli, Result
 
 Golden = Callable[[str, Result, dict[str, object]], None]
 NEEDED = ("--storage", "/nowhere", "--endpoint", "http://flyte:80")
+DEPLOYED = ("--image", "wingbeat:1", "--storage", "s3://bucket", "--endpoint", "http://flyte:80")
 
 
 def test_a_cluster_that_no_configuration_names(cli: Cli, golden: Golden) -> None:
@@ -33,7 +34,7 @@ def test_a_setting_for_pods_that_does_not_exist(cli: Cli, golden: Golden) -> Non
 
 
 def test_the_manifests_for_apps_touch_no_other_namespace(cli: Cli) -> None:
-    result = cli("manifests", "--serve", "--apps-url", "http://apps.example.com", "--image", "wingbeat:1", *NEEDED)
+    result = cli("manifests", "--serve", "--apps-url", "http://apps.example.com", *DEPLOYED)
     made = [each["metadata"] for each in yaml.safe_load_all(result.out)]
     assert {each.get("namespace", "flyte") for each in made} == {"flyte"}
     assert "wingbeat-apps" in {each["name"] for each in made}
@@ -63,7 +64,11 @@ def test_settings_for_pods_go_along_and_their_secrets_are_the_deployments_too(cl
     text = "# ours\ndefault-env-from-secrets: [bucket-access]\n"
     (cli.home / "pods.yaml").write_text(text)
     folder = cli.home / "made"
-    options = ("--image", "wingbeat:1", *NEEDED, "--pods", cli.home / "pods.yaml", "--folder", folder)
+    options = (*DEPLOYED, "--pods", cli.home / "pods.yaml", "--folder", folder)
+    if more:
+        assert "projects.enabled" in cli("manifests", *more, *options).err
+        (cli.home / "values.yaml").write_text("projects: {enabled: false}")
+        options += ("--values", cli.home / "values.yaml")
     assert cli("manifests", *more, *options).code == 0
     objects = {each["kind"]: each for each in yaml.safe_load_all((folder / "deployment.yaml").read_text())}
     pod = objects["Deployment"]["spec"]["template"]["spec"]
@@ -78,7 +83,7 @@ def test_settings_for_pods_go_along_and_their_secrets_are_the_deployments_too(cl
 
 def test_variables_that_kubernetes_makes_of_services_are_not_taken_for_options(cli: Cli) -> None:
     for more in ((), ("--serve",)):
-        objects = yaml.safe_load_all(cli("manifests", *more, "--image", "wingbeat:1", *NEEDED).out)
+        objects = yaml.safe_load_all(cli("manifests", *more, *DEPLOYED).out)
         (pod,) = (each["spec"]["template"]["spec"] for each in objects if each["kind"] == "Deployment")
         assert pod["enableServiceLinks"] is False
 
@@ -86,9 +91,7 @@ def test_variables_that_kubernetes_makes_of_services_are_not_taken_for_options(c
 def test_the_engine_that_is_deployed_knows_the_connector_servers(cli: Cli) -> None:
     address = "http://connectors.flyte:8000"
     for more in ((), ("--serve",)):
-        objects = yaml.safe_load_all(
-            cli("manifests", *more, "--connectors", address, "--image", "wingbeat:1", *NEEDED).out
-        )
+        objects = yaml.safe_load_all(cli("manifests", *more, "--connectors", address, *DEPLOYED).out)
         (pod,) = (each["spec"]["template"]["spec"] for each in objects if each["kind"] == "Deployment")
         assert {"name": "WINGBEAT_CONNECTORS", "value": address} in pod["containers"][0]["env"]
 
@@ -105,13 +108,13 @@ def test_an_address_for_apps_that_is_none(cli: Cli) -> None:
         (("--serve", "--apps-url", "apps"), "is not a URL such as"),
         (("--apps-url", "x"), "--serve"),
     ):
-        result = cli("manifests", *arguments, "--image", "wingbeat:1", *NEEDED)
+        result = cli("manifests", *arguments, *DEPLOYED)
         assert result.code == 2
         assert words in result.err
 
 
 def test_the_manifests_are_objects_that_kubectl_reads(cli: Cli) -> None:
-    result = cli("manifests", "--image", "wingbeat:1", *NEEDED)
+    result = cli("manifests", *DEPLOYED)
     assert [each["kind"] for each in yaml.safe_load_all(result.out)] == [
         "ServiceAccount",
         *("Role", "RoleBinding") * 2,  # One pair outlasts an uninstall, to release the pods.
@@ -159,7 +162,7 @@ def test_the_chart_is_current():
 
 @pytest.mark.parametrize("more", [(), ("--serve",), ("--serve", "--crd")])
 def test_manifests_hold_no_namespace_and_the_crd_only_on_request(cli, more):
-    out = cli("manifests", *more, "--image", "wingbeat:1", *NEEDED).out
+    out = cli("manifests", *more, *DEPLOYED).out
     kinds = {each["kind"] for each in yaml.safe_load_all(out)}
     assert "Namespace" not in kinds
     assert ("CustomResourceDefinition" in kinds) == ("--crd" in more)
@@ -167,7 +170,7 @@ def test_manifests_hold_no_namespace_and_the_crd_only_on_request(cli, more):
 
 
 def test_several_servers_need_postgresql_and_then_have_no_disk(cli):
-    command = ("manifests", "--serve", "--replicas=3", "--image", "wingbeat:1", *NEEDED)
+    command = ("manifests", "--serve", "--replicas=3", *DEPLOYED)
     refused = cli(*command)
     assert refused.code == 2 and "--database-secret" in refused.err
     objects = {each["kind"]: each for each in yaml.safe_load_all(cli(*command, "--database-secret=db").out)}
@@ -178,7 +181,7 @@ def test_several_servers_need_postgresql_and_then_have_no_disk(cli):
 
 def test_passwords_in_a_flyte_file_stay_out_of_the_manifests(cli):
     (cli.home / "flyte.yaml").write_text("plugins: {k8s: {default-cpus: 7}}\nruns: {password: hunter2}")
-    result = cli("manifests", "--image", "wingbeat:1", *NEEDED, "--pods", cli.home / "flyte.yaml")
+    result = cli("manifests", *DEPLOYED, "--pods", cli.home / "flyte.yaml")
     assert '"default-cpus":"7"' in result.out and "runs.*" in result.err
     assert "hunter2" not in result.out + result.err
 

@@ -23,6 +23,8 @@ from .shell import Shell
 
 REGISTRY = "registry.example.com:5000"
 CUSTOM_DOMAIN = "shop.example.net"
+DEFAULT = "wingbeat-project-default"
+"""The namespace of the first project."""
 DNS = "10.250.0.2"
 CHECKOUT = ("pyproject.toml", "requirements.lock", "README.md", "LICENSE", ".containerignore")
 FOLDERS = ("src", "console", "deploy", "examples")
@@ -162,8 +164,8 @@ class Cluster:
         self.shell.env["PATH"] = f"{find_client().parent}:{self.shell.env['PATH']}"
         self.shell.env["MC_HOST_minio"] = f"http://{s3.access_key}:{s3.secret_key}@{s3.host}:{s3.port}"
 
-    def get(self, what):
-        return json.loads(self.shell(f"kubectl get -n wingbeat {what} -o json"))
+    def get(self, what, namespace="wingbeat"):
+        return json.loads(self.shell(f"kubectl get -n {namespace} {what} -o json"))
 
     @contextlib.contextmanager
     def scheduling_on(self, node):

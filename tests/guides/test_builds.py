@@ -31,6 +31,7 @@ def shell(cluster, user):
     cluster.provide_minio_client()
     (shell.folder / "mirrors.json").write_text(json.dumps({"builds": builder.provide(cluster)}))
     user.install("--values mirrors.json")
+    shell("PROJECT=default PROJECT_USER=$REGISTRY_USER PROJECT_PASSWORD=$REGISTRY_PASSWORD")
     shell.follow("images.md", "Enable builds")
     for block in blocks("apps.md", None):
         shell(block)
@@ -76,9 +77,10 @@ def test_concurrent_requests_share_a_build_that_reuses_layers_and_keeps_no_secre
     assert not shell("kubectl get secrets -n wingbeat-builds -o name")
 
 
-def test_a_project_with_its_own_namespace_builds_and_pulls_with_its_own_credentials(cluster, shell, user):
-    shell("flyte delete app wine; PROJECT=default")
-    shell.follow("projects.md", "1. Turn it on", "2. Give each project its credentials")
+def test_a_project_builds_and_pulls_with_its_own_credentials(cluster, shell, user):
+    shell("flyte delete app wine; kubectl delete secret registry-login -n wingbeat-project-default")
+    shell.follow("projects.md", "Give a project its own credentials")
+    user.upgrade("--set settings.keep_runs=90d")  # The new replicas find them at once.
     user.reconnect()
     script = shell.folder / "programs/nightly.py"
     script.write_text(script.read_text().replace('"nightly",', f'"nightly", image={IMAGE}.with_commands(["true"]),'))

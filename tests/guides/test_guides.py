@@ -12,7 +12,7 @@ from tests.support.waiting import until
 from websockets.sync.client import connect
 
 from . import knative
-from .cluster import CUSTOM_DOMAIN
+from .cluster import CUSTOM_DOMAIN, DEFAULT
 from .shell import blocks
 from .traffic import uninterrupted
 from .user import PATIENCE
@@ -35,7 +35,8 @@ def test_install(cluster):
     said = cluster.shell.follow("install.md", *steps, "Check the installation")
     assert "squares of the first 3 numbers: [0, 1, 4]" in said
     assert "and its child task succeeded" in said
-    assert {pod["spec"]["securityContext"]["runAsUser"] for pod in cluster.get("pods -l run")["items"]} == {1000}
+    tasks = cluster.get("pods -l run", DEFAULT)["items"]
+    assert {pod["spec"]["securityContext"]["runAsUser"] for pod in tasks} == {1000}
     cluster.neighbour.assert_unharmed()
 
 
@@ -43,7 +44,7 @@ def test_apps_guide(cluster, user):
     said = "".join(map(cluster.shell, blocks("apps.md", None)))
     assert re.findall(r'"customer": *"(\w+)"', said) == ["admin", "till", "till"]
     findings = {each["check"]: each for each in json.loads(cluster.shell("wingbeat doctor --output json"))}
-    checks = ("bucket", "permissions", "knative", "task", "app", "gateway")
+    checks = ("bucket", "permissions", "knative", "projects", "task", "app", "gateway")
     assert {name: each["level"] for name, each in findings.items()} == dict.fromkeys(checks, "OK"), findings
     assert "wingbeat-doctor" not in cluster.shell("wingbeat apps")
     cluster.neighbour.assert_unharmed()
@@ -54,7 +55,7 @@ def test_protected_apps_call_each_other(cluster, user):
     until(lambda: user.app(f"https://{FRONT}/count", **user.bearer).text == "5", 120, "its dependency is up too", 1)
     assert user.app(f"https://{FRONT}/", **user.bearer, **{"x-flyte-user": "forged"}).json() == "admin"
     assert user.app(f"https://{FRONT}/").status_code == 401
-    service = "front-default-development.wingbeat"
+    service = f"front-default-development.{DEFAULT}"
     for host in (f"{service}.example.org", f"{service}.svc.cluster.local", service):
         assert user.app(f"http://{knative.KOURIER}/", host=host).status_code == 404
 
@@ -131,7 +132,7 @@ def test_no_deployment_cuts_requests(cluster, user, hosts):
         cluster.shell("flyte delete app chat; flyte delete app stock")
         with cluster.scheduling_on(cluster.nodes[0]):
             cluster.shell("RELEASE=2 flyte serve --root-dir programs programs/slow.py model")
-    assert cluster.get("ksvc model-default-development")["metadata"]["generation"] > 1
+    assert cluster.get("ksvc model-default-development", DEFAULT)["metadata"]["generation"] > 1
     cluster.neighbour.assert_unharmed()
 
 

@@ -35,7 +35,8 @@ print("outputs", list(run.outputs()), run.details().action_details.error_info or
 def shell(cluster, user):
     """Installed with Helm alone, which the other modules do not try."""
     shell = cluster.shell
-    shell.follow("install.md", "1. Build the image", "Create the namespace and its Secrets", "Install the chart")
+    shell.follow("install.md", "1. Build the image", "Create the namespace and its Secrets")
+    shell(blocks("install.md", "Install the chart")[0].strip() + " --set projects.enabled=false")
     shell.follow("install.md", "Create the first user")
     user.connect()
     shell.follow("apps.md", "1. Enable apps", "2. Deploy")
@@ -57,6 +58,14 @@ def pods(shell, run):
     return json.loads(shell(f"kubectl get pods -n {OWN} -l run={run} -o json"))["items"]
 
 
+def test_one_namespace_keeps_flytes_layout_and_has_no_limited_runners(cluster, shell, user):
+    assert {each["metadata"]["name"] for each in cluster.get("ksvc")["items"]} >= {"shop-default-development"}
+    assert user.app(SHOP, **user.bearer).json()["prices"] == {"tea": 3, "cake": 5}
+    assert "projects.enabled" in shell("! wingbeat users add intern --role default=runner 2>&1")
+    shell("wingbeat users add reader --role default=viewer --folder wingbeat-reader")
+    assert "projects.enabled" in shell("! wingbeat users set-role reader default=admin 2>&1")
+
+
 def test_turning_it_on_keeps_runs_secrets_cache_entries_and_urls(cluster, shell, user):
     shell("flyte create secret token --value opensesame --project default --domain development")
     shell("flyte run --name before programs/tenant.py read")
@@ -64,10 +73,6 @@ def test_turning_it_on_keeps_runs_secrets_cache_entries_and_urls(cluster, shell,
     before = result(shell, "before")
     condition = user.paused("across")
 
-    shell.follow("projects.md", "1. Turn it on")
-    user.reconnect()
-    shell("flyte run --name after programs/tenant.py read")
-    explains(shell, "after", f"kubectl create secret generic bucket-access -n {OWN}")
     responses, done = [], threading.Event()
 
     def call():
@@ -77,8 +82,9 @@ def test_turning_it_on_keeps_runs_secrets_cache_entries_and_urls(cluster, shell,
 
     (caller := threading.Thread(target=call)).start()
     try:
-        shell("PROJECT=default")
-        shell.follow("projects.md", "2. Give each project its credentials", "Keep projects away from each other's apps")
+        shell.follow("projects.md", "Move from one namespace")
+        user.reconnect()
+        shell("flyte run --name after programs/tenant.py read")
         assert result(shell, "after") == before
         assert before[0][2] == "opensesame"
         until(lambda: not cluster.get("ksvc")["items"], PATIENCE, "the apps have moved", 2)
@@ -96,10 +102,12 @@ def test_turning_it_on_keeps_runs_secrets_cache_entries_and_urls(cluster, shell,
     assert "every project has its namespace" in shell("wingbeat doctor")
 
 
-def test_a_task_cannot_read_another_projects_secrets_or_data(shell):
+def test_a_task_cannot_read_another_projects_secrets_or_data(shell, user):
     key = result(shell, "before")[0][0].removeprefix("s3://")
     shell("PROJECT=sales; flyte create project --id sales --name sales")
-    shell.follow("projects.md", "Use your own namespaces", "2. Give each project its credentials")
+    shell.follow("projects.md", "Give a project its own credentials", "Use your own namespaces")
+    user.upgrade("--set settings.keep_runs=90d")  # The new replicas find the credentials at once.
+    user.reconnect()
     inputs = f"""--bucket_key {key} --namespaces '["wingbeat", "{OWN}"]'"""
     shell(f"flyte run -p sales --name denied programs/tenant.py access {inputs}")
     assert result(shell, "denied", "sales") == [["403", "403", "403"]]
@@ -107,6 +115,8 @@ def test_a_task_cannot_read_another_projects_secrets_or_data(shell):
     shell("flyte deploy -p sales programs/tenant.py env")
     shell("flyte run -p sales --name own programs/tenant.py read")
     assert result(shell, "own", "sales")[0][2] == "second"
+    variables = [each["name"] for pod in user.pods("denied") for each in pod["spec"]["containers"][0]["env"]]
+    assert "FLYTE_AWS_ENDPOINT" not in variables, "its own Secret leads to the bucket"
 
 
 def test_network_policies_keep_a_project_away_from_anothers_pods(cluster, shell, user):

@@ -78,16 +78,14 @@ def test_the_editor_of_a_pod_opens_after_a_login(cluster, user, keys, release):
     assert user.app(editor).status_code == 401
     assert user.app(editor, authorization=f"Bearer {keys['runner']}").status_code == 403
     (pod,) = user.pods("inspected")
+    assert pod["metadata"]["namespace"] == "wingbeat-project-default"
     assert "login" in user.app(f"http://{pod['status']['podIP']}:6060/").headers["location"]
     cluster.shell("flyte abort run inspected")
     until(lambda: "debug--" not in str(cluster.get("kingress")), 180, "its Ingress is deleted with the pod", 2)
 
 
-def test_the_editor_opens_in_a_projects_namespace(cluster, user, keys, release):
-    cluster.shell(
-        "helm upgrade wingbeat deploy/helm/wingbeat -n wingbeat --reset-then-reuse-values --wait "
-        "--set 'projects.enabled=true,projects.sharedSecrets={bucket-access}'"
-    )
+def test_the_editor_opens_with_one_namespace(cluster, user, keys, release):
+    user.upgrade("--set projects.enabled=false")
     user.reconnect()
     assert user.app(open_editor(cluster, keys, release, "moved")).status_code == 401
-    assert cluster.shell("kubectl get pods -n wingbeat-project-default -l run=moved -o name")
+    assert cluster.shell("kubectl get pods -n wingbeat -l run=moved -o name")

@@ -11,6 +11,7 @@ from tests.compatibility.releases import LAST_RELEASE
 from tests.support.waiting import until
 
 from . import images, last_release
+from .cluster import DEFAULT
 from .user import PATIENCE
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1800)]
@@ -71,8 +72,8 @@ def children(user, run):
     return [pod for pod in user.pods(run) if pod["metadata"]["labels"]["action"] != "a0"]
 
 
-def app_has_memory_limit(cluster):
-    containers = cluster.get("ksvc front-default-development")["spec"]["template"]["spec"]["containers"]
+def app_has_memory_limit(cluster, namespace):
+    containers = cluster.get("ksvc front-default-development", namespace)["spec"]["template"]["spec"]["containers"]
     return "memory" in containers[0]["resources"].get("limits", {})
 
 
@@ -83,7 +84,7 @@ def app_believes_its_client(user, app_key):
 
 
 def test_the_release_has_the_old_defaults(cluster, user, app_key):
-    assert not app_has_memory_limit(cluster)
+    assert not app_has_memory_limit(cluster, "wingbeat")
     assert app_believes_its_client(user, app_key)
 
 
@@ -111,8 +112,8 @@ def test_upgrade_with_a_run_in_flight(cluster, user, app_key):
     try:
         shell.follow("install.md", "Upgrade")
         user.reconnect()
-        until(lambda: app_has_memory_limit(cluster), PATIENCE, "the app gets a revision with a memory limit", 1)
-        shell("kubectl wait -n wingbeat ksvc front-default-development --for=condition=Ready --timeout=3m")
+        until(lambda: not cluster.get("ksvc")["items"], PATIENCE, "the apps have moved to their project", 2)
+        assert app_has_memory_limit(cluster, DEFAULT)
     finally:
         stop.set()
         thread.join()
@@ -125,7 +126,7 @@ def test_upgrade_with_a_run_in_flight(cluster, user, app_key):
     shell(f"flyte signal condition flight {condition} true")
     assert user.result("flight") == [6]
     assert parent["metadata"]["uid"] in {each["metadata"]["uid"] for each in user.pods("flight")}
-    assert len(user.pods("flight")) == 3
+    assert sorted(each["metadata"]["namespace"] for each in user.pods("flight")) == ["wingbeat", "wingbeat", DEFAULT]
     cluster.neighbour.assert_unharmed()
 
 

@@ -9,6 +9,7 @@ from tests.support.waiting import until
 from wingbeat.plugins.common.quantities import parse_quantity
 
 from . import last_release
+from .shell import blocks
 from .user import PATIENCE, User
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1800)]
@@ -104,7 +105,9 @@ def test_postgresql_under_a_full_quota(cluster, user):
     until(lambda: "exceeded quota" in shell("wingbeat why waiting"), PATIENCE, "a task waits for the quota", 1)
     (task,) = user.pods("running")
 
-    shell.follow("install.md", "Upgrade")
+    upgrade = blocks("install.md", "Upgrade")[0].partition("#")[0].strip()
+    assert "lack ResourceQuota team. Set `projects.enabled`" in shell(f"! {upgrade} 2>&1")
+    shell(f"{upgrade} --set projects.enabled=false")
     assert cluster.get("deployment wingbeat")["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"] == 1
     drain_replica(cluster, serving(cluster, 2)[0])
     serving(cluster, 2)

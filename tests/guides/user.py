@@ -1,5 +1,6 @@
 """What the first user does with the CLIs and with HTTP, after `source wingbeat-admin/activate`."""
 
+import ast
 import json
 import re
 import ssl
@@ -57,7 +58,7 @@ class User:
         self.shell(f"flyte run --name {run} programs/nightly.py {task}")
 
     def pods(self, run):
-        return self._cluster.get(f"pods -l run={run}")["items"]
+        return json.loads(self.shell(f"kubectl get pods -A -l run={run} -o json"))["items"]
 
     def child_running(self, run):
         """The name of the run's running child action, and its pod."""
@@ -67,8 +68,8 @@ class User:
             return next((each for each in found if each["metadata"]["labels"]["action"] != "a0"), None)
 
         pod = until(running, PATIENCE, f"a child of {run} runs", 1)
-        name = pod["metadata"]["name"]
-        until(lambda: "working in" in self.shell(f"kubectl logs -n wingbeat {name}"), PATIENCE, f"{name} works", 1)
+        name = "-n {namespace} {name}".format(**pod["metadata"])
+        until(lambda: "working in" in self.shell(f"kubectl logs {name}"), PATIENCE, f"{name} works", 1)
         return pod["metadata"]["labels"]["action"], pod
 
     def paused(self, run):
@@ -79,10 +80,12 @@ class User:
         )
         return until(lambda: self.shell("python -", input=program).strip(), PATIENCE, "the run waits", 3)
 
-    def result(self, run):
+    def result(self, run, project="default"):
         wait = f"run = flyte.remote.Run.get({run!r}); run.wait(quiet=True); print('outputs', list(run.outputs()))"
-        said = self.shell("python -", input=f"import flyte, flyte.remote; flyte.init_from_config(); {wait}")
-        return json.loads(re.search(r"^outputs (.*)", said, re.M)[1])
+        said = self.shell(
+            "python -", input=f"import flyte, flyte.remote; flyte.init_from_config(project={project!r}); {wait}"
+        )
+        return ast.literal_eval(re.search(r"^outputs (.*)", said, re.M)[1])
 
     def app(self, url, **headers):
         try:

@@ -82,7 +82,7 @@ class Site:
         return helm("upgrade", *options, "wingbeat", values=self.values, env=self.env)
 
     def uninstall(self):
-        """Returns what remains of the chart's objects, besides the account and Role that release the pods."""
+        """Returns what remains of the chart's objects, besides the account and roles that release the pods."""
         self.shell(f"helm uninstall wingbeat -n {self.namespace}")
         ours = "-l 'app in (wingbeat, wingbeat-controller)' -o name"
         until(lambda: not self.kubectl(f"get pods {ours}"), "the pods are gone")
@@ -91,7 +91,8 @@ class Site:
         )
         assert "flyte/flytek8s" not in self.kubectl("get pods -o jsonpath='{..metadata.finalizers}'")
         left = self.kubectl(f"get {kinds} {ours}").split()
-        return [name for name in left if not name.startswith("serviceaccount/") and not name.endswith("-cleanup")]
+        kept = ("serviceaccount/", "clusterrole.rbac.authorization.k8s.io/wingbeat-project.")
+        return [name for name in left if not name.startswith(kept) and not name.endswith("-cleanup")]
 
 
 @pytest.fixture

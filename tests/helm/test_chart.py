@@ -22,8 +22,10 @@ SIDECAR = {
     "image": "agent:1",
     "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
 }
+ONE_NAMESPACE = {"projects": {"enabled": False}}
 CASES = {
     "builds": {
+        "projects": {"enabled": True},
         "registry": "r.example/w",
         "registrySecret": "login",
         "builds": {
@@ -56,8 +58,14 @@ CASES = {
         "publicUrl": "https://a.test:8090",
         "persistence": {"storageClass": "fast"},
     },
-    "openshift": {"podSecurityContext": {}, "restrictedTasks": True, "taskServiceAccount": {"name": "123"}},
+    "openshift": {
+        **ONE_NAMESPACE,
+        "podSecurityContext": {},
+        "restrictedTasks": True,
+        "taskServiceAccount": {"name": "123"},
+    },
     "adapted": {
+        **ONE_NAMESPACE,
         "podSecurityContext": {"runAsUser": 1000900000, "fsGroup": 1000900000},
         "restrictedTasks": True,
         "taskUser": 1000900001,
@@ -68,6 +76,7 @@ CASES = {
         "extraContainers": [SIDECAR],
     },
     "everything": {
+        **ONE_NAMESPACE,
         "databaseSecret": "db",
         "replicas": 3,
         "storageSecret": "123",
@@ -137,6 +146,12 @@ def test_helm_and_the_cli_print_the_same_valid_objects(case, tmp_path, api_serve
         ({"settings": {"keep_run": "1d"}}, "keep_run"),
         ({"pods": {"default-cpu": "500m"}}, "default-cpu"),
         ({"settings": {"allow_host": "a"}}, "allow_host"),
+        ({"storage": "/shared"}, "projects.enabled"),
+        ({"taskServiceAccount": {"annotations": {"role": "a"}}}, "projects.enabled"),
+        ({"pods": "default-pod-template-name: gpu"}, "projects.enabled"),
+        ({"pods": {"default-env-from-secrets": ["tokens"]}}, "projects.enabled"),
+        ({"settings": {"kueue": {"batch": "research"}}}, "projects.enabled"),
+        ({"appsUrl": "https://apps.test", "appsGateway": False}, "projects.enabled"),
     ],
 )
 def test_both_refuse_bad_values(values, words, tmp_path):
@@ -144,6 +159,42 @@ def test_both_refuse_bad_values(values, words, tmp_path):
         helm("template", values=BASE | values)
     result = manifests(tmp_path, BASE | values)
     assert result.code == 2 and words in result.err
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [({}, True), (ONE_NAMESPACE, False), ({"auth": False}, False), (CASES["controller"], False)],
+)
+def test_projects_have_namespaces_unless_a_value_says_otherwise(values, expected):
+    assert ("WINGBEAT_PROJECTS" in helm("template", values=BASE | values)) is expected
+
+
+def test_helm_refuses_an_upgrade_that_would_separate_tasks_from_their_objects(api_server, namespace):
+    def create(plural, name, **body):
+        api_server.request("POST", f"/api/v1/namespaces/{namespace}/{plural}", {"metadata": {"name": name}} | body)
+
+    def upgrade(**values):
+        options = ("--is-upgrade", "--dry-run=server", f"--kubeconfig={api_server.kubeconfig}", "-n", namespace)
+        given = {"storageSecret": "bucket", "projects": {"ingressFrom": ["operators"]}}
+        return helm("template", *options, values=BASE | given | values)
+
+    for name in ("bucket", "wingbeat-keys", "wingbeat-workers", "sh.helm.release.v1.other.v1"):
+        create("secrets", name)
+    create("secrets", "", metadata={"name": "0123", "labels": {"app.flyte.org/managed": "true"}})
+    assert "WINGBEAT_PROJECTS" in upgrade()
+    create("serviceaccounts", "spark")
+    claim = {"accessModes": ["ReadOnlyMany"], "resources": {"requests": {"storage": "1Gi"}}}
+    create("persistentvolumeclaims", "datasets", spec=claim)
+    with pytest.raises(AssertionError, match=r"PersistentVolumeClaim datasets, ServiceAccount spark\. Set `projects"):
+        upgrade()
+    assert "WINGBEAT_PROJECTS" not in upgrade(**ONE_NAMESPACE)
+    assert "WINGBEAT_PROJECTS" in upgrade(projects={"enabled": True})
+
+
+def test_a_cluster_without_admission_policies_is_told_what_to_set():
+    with pytest.raises(AssertionError, match=r"needs Kubernetes 1\.30.*projects\.enabled"):
+        helm("template", "--kube-version=1.29.4", values=BASE)
+    assert helm("template", "--kube-version=1.29.4", values=BASE | ONE_NAMESPACE)
 
 
 def test_helm_refuses_an_upgrade_that_kourier_would_turn_into_an_outage(api_server, namespace, tmp_path):

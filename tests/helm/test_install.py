@@ -121,6 +121,7 @@ def test_postgresql_replicas_behind_an_ingress(site, postgresql_url, unused_tcp_
         publicUrl=url,
         ingress={"enabled": True, "host": "localhost"},
         monitoring={"enabled": True},
+        projects={"enabled": False},
         taskServiceAccount={"annotations": {"example.com/role": "tasks"}},
     )
     client = first_user(site, notes)

@@ -21,5 +21,9 @@ def beside_flyte(*, namespace: str, **values: Any) -> list[Json]:
 
 def webhook(name: str, namespace: str) -> list[Json]:
     """Only the objects of the secrets webhook, for the Deployment `name`."""
-    scope = {"Values": {"projects": {"enabled": False}}, "Release": {"Namespace": namespace}, "$name": name}
+    scope = {
+        "Values": {"mode": "controller", "auth": False, "projects": {"enabled": False}},
+        "Release": {"Namespace": namespace},
+        "$name": name,
+    }
     return list(resolve(network.webhook(), scope))

@@ -15,7 +15,13 @@ from flyteidl2.secret.payload_pb2 import CreateSecretRequest, DeleteSecretReques
 from flyteidl2.secret.secret_connect import SecretServiceClient
 from tests.guides.shell import blocks
 
-from wingbeat.plugins.pod import secret_annotations
+from wingbeat.execution.credentials import Workload
+from wingbeat.plugins.pod import PodSettings, secret_annotations
+from wingbeat.plugins.pod.bucket_keys import Holder
+from wingbeat.server.kubernetes.chart.values import Projects
+from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces
+from wingbeat.server.kubernetes.projects.template import Template
+from wingbeat.settings.model import load_settings
 
 from .conftest import until
 
@@ -199,3 +205,20 @@ async def test_a_job_shows_the_quota_that_refuses_its_pods(site):
     await site.reports(run, "resource quota: exceeded quota")
     await site.abort(run)
     assert not await jobsets()
+
+
+@pytest.mark.parametrize("own", ["nothing", "secret", "identity"])
+async def test_pods_use_the_bucket_proxy_unless_their_project_has_credentials(site, client, own):
+    annotations = {"eks.amazonaws.com/role-arn": "${project}"} if own == "identity" else {}
+    await site.start(accountAnnotations=annotations)
+    await site.runs(await site.run("first"))
+    if own == "secret":
+        site.kubectl(f"create secret generic bucket -n {site.namespace()}")
+    flags = {"storage": "s3://any", "endpoint": "http://[::1]:8090", "storage_secret": "bucket"}
+    pods = PodSettings(default_env_from_secrets=["bucket"])
+    projects = ProjectNamespaces(client, None, Template(Projects(), site.server), pods, lambda: False)
+    keys = projects.use_bucket_proxy(load_settings(flags, command="serve"), b"k" * 32, 8091)
+    assert not await projects.problem("default")
+    container = {"env": [{"name": "_U_EP_OVERRIDE", "value": "any"}]}
+    keys.give({"containers": [container]}, Holder(Workload("run", "local", "default", "development", "r")))
+    assert ({"name": "FLYTE_AWS_ENDPOINT", "value": "http://[::1]:8091"} in container["env"]) is (own == "nothing")

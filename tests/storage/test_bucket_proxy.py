@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import io
+import os
 import secrets
+import shutil
+import signal
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -22,10 +26,12 @@ from obstore.store import S3Store
 from tests.storage.s3_server import BUCKET, S3
 from tests.support.waiting import until
 
-from wingbeat.sdk.runtime.bucket_proxy import proxy_location
+from wingbeat.sdk.runtime.bucket_proxy import CREDENTIAL_VARIABLE, open_store, proxy_location
+from wingbeat.sdk.runtime.bucket_proxy import Proxy as ProxyAddress
 from wingbeat.storage import DataServer, Storage
 from wingbeat.storage.proxy.keys import AccessKey
 from wingbeat.storage.proxy.scope import DataScope
+from wingbeat.storage.proxy.staged import FOLDER, StagedUploads
 
 pytestmark = [pytest.mark.s3, pytest.mark.timeout(900)]
 
@@ -48,11 +54,11 @@ class Proxy:
     def wait(self, work: Any) -> Any:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    def start(self, *, ready: bool = True) -> None:
+    def start(self, *, ready: bool = True, replicated: bool = False) -> None:
         async def find_key(key_id: str) -> AccessKey | None:
             return self.keys.get(key_id)
 
-        self.server = DataServer(self.folder, self.storage.base_uri)
+        self.server = DataServer(self.folder, self.storage.base_uri, replicated=replicated)
         self.server.find_key = find_key if ready else None
         self.wait(self.server.start())
 
@@ -294,3 +300,69 @@ def test_an_aborted_upload_leaves_no_parts_in_the_bucket(proxy: Proxy, s3: S3) -
     until(unfinished, 50, "the first part was not passed on")
     client.abort_multipart_upload(**target)
     until(lambda: not unfinished(), 60, "the bucket still has the upload")
+
+
+@pytest.fixture
+def replicas(bucket_storage: Storage, tmp_path: Path, loop: asyncio.AbstractEventLoop) -> Iterator[list[Proxy]]:
+    both = [Proxy(bucket_storage, tmp_path / name, loop) for name in "ab"]
+    for each in both:
+        each.start(replicated=True)
+    yield both
+    for each in both:
+        each.stop()
+
+
+def staged(proxy: Proxy) -> list[str]:
+    return [each["path"].rpartition("/")[2] for each in obstore.list(proxy.storage.store, FOLDER).collect()]
+
+
+@pytest.mark.parametrize("scheme", SCHEMES)
+def test_any_replica_takes_any_request_of_an_upload(replicas: list[Proxy]) -> None:
+    first, second = (each.boto() for each in replicas)
+    key, contents = f"{replicas[0].root}{OWN}/large", [secrets.token_bytes(size) for size in (PART, 2 * PART + 3, 7)]
+    upload = {"Bucket": BUCKET, "Key": key}
+    upload["UploadId"] = first.create_multipart_upload(**upload, ContentType="text/csv")["UploadId"]
+    second.upload_part(**upload, PartNumber=1, Body=b"replaced")
+    parts = [
+        {"PartNumber": number, "ETag": client.upload_part(**upload, PartNumber=number, Body=body)["ETag"]}
+        for number, client, body in zip((3, 2, 1), (second, first, second), contents[::-1], strict=True)
+    ][::-1]
+    unknown = {"Parts": [*parts, {"PartNumber": 4, "ETag": "0" * 32}]}
+    assert refusal(first.complete_multipart_upload, **upload, MultipartUpload=unknown).startswith("InvalidPart")
+    assert refusal(first.get_object, Key=f"{replicas[0].root}{FOLDER}/{upload['UploadId']}/upload.json").startswith(
+        "AccessDenied"
+    )
+    with ThreadPoolExecutor() as threads:
+        clients = (first, second)
+        list(threads.map(lambda x: x.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}), clients))
+    assert replicas[0].stored(f"{OWN}/large") == b"".join(contents)
+    assert second.head_object(Bucket=BUCKET, Key=key)["ContentType"] == "text/csv"
+    assert first.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})["ETag"]
+    assert staged(replicas[0]) == ["etag", "upload.json"]
+
+
+@pytest.mark.parametrize("moment", ["parts", "completion"])
+def test_an_upload_outlives_a_replica_and_its_disk(replicas: list[Proxy], moment: str, monkeypatch: Any) -> None:
+    proxy, content = replicas[0], secrets.token_bytes(PART) * 24
+    monkeypatch.setenv(CREDENTIAL_VARIABLE, "secret")
+    address = ProxyAddress(proxy.server.base_url, proxy.storage.base_uri, "task", "")
+    store = open_store(address, proxy.storage.base_uri)
+    with ThreadPoolExecutor() as threads:
+        done = threads.submit(store.put, f"{OWN}/large", content, max_concurrency=2)
+        until(lambda: len(staged(proxy)) > (2 if moment == "parts" else 24), 120, "the parts arrive", 0.01)
+        os.kill(proxy.server.pid, signal.SIGKILL)
+        shutil.rmtree(proxy.folder / "incoming")
+        done.result()
+    assert proxy.stored(f"{OWN}/large") == content
+
+
+def test_the_staged_parts_of_an_ended_task_are_deleted(replicas: list[Proxy]) -> None:
+    proxy = replicas[0]
+    upload = {"Bucket": BUCKET, "Key": f"{proxy.root}{OWN}/large"}
+    upload["UploadId"] = proxy.boto().create_multipart_upload(**upload)["UploadId"]
+    proxy.boto().upload_part(**upload, PartNumber=1, Body=b"part")
+    uploads = StagedUploads(proxy.storage.store, proxy.folder)
+    uploads.sweep(lambda key_id: True)
+    assert len(staged(proxy)) == 2
+    uploads.sweep(lambda key_id: False)
+    assert not staged(proxy)

@@ -7,7 +7,7 @@ image: ""
 imagePullSecrets: []
 # For example s3://bucket/prefix. Required without flyte.configMap.
 storage: ""
-# A Secret whose variables give Wingbeat and tasks access to the bucket.
+# A Secret with the bucket's variables. Tasks get the one in their own namespace.
 storageSecret: ""
 # The internal URL, which task pods call. Default: our Service, or as in flyte.configMap.
 endpoint: ""
@@ -71,7 +71,7 @@ disruptionBudget: true
 serviceAccount:
   # For workload identity, such as eks.amazonaws.com/role-arn.
   annotations: {}
-# The account of tasks and apps.
+# With one namespace: the account of tasks and apps.
 taskServiceAccount:
   # For workload identity, such as eks.amazonaws.com/role-arn.
   annotations: {}
@@ -136,7 +136,8 @@ builds:
   podLabels: {}
 # serve: a namespace per project.
 projects:
-  enabled: false
+  # Default: as `auth`. False: one namespace, in which no runner can be limited to a project.
+  enabled: null
   # False: you create the namespaces, and Wingbeat has rights only inside them.
   create: true
   # Of their names. Default: the release's namespace, with `-project-`.

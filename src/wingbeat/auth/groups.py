@@ -32,6 +32,15 @@ class GroupRoles:
     def projects(self) -> set[str]:
         return {project for grants in self._grants.values() for project, _ in grants} - {ALL_PROJECTS}
 
+    @property
+    def limited_runners(self) -> list[str]:
+        """The groups that may run code in some projects only."""
+        runs_in = {
+            group: {project for project, role in grants if role is not Role.VIEWER}
+            for group, grants in self._grants.items()
+        }
+        return [group for group, projects in runs_in.items() if projects and ALL_PROJECTS not in projects]
+
     def of(self, groups: Iterable[str]) -> dict[str, Role]:
         """The highest role in each project."""
         return dict(sorted(grant for group in groups for grant in self._grants.get(group, ())))

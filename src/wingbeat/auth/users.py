@@ -64,8 +64,10 @@ class Users:
     No change that one of these users makes leaves the server without an admin of all projects who has an active key.
     """
 
-    def __init__(self, db: Database, why_one_person: str = "") -> None:
-        """With `why_one_person`, only the owner's own login may run code: one user who is an admin of all projects."""
+    def __init__(self, db: Database, why_one_person: str = "", why_no_boundary: str = "") -> None:
+        """With `why_one_person`, only the owner's own login may run code: one user who is an admin of all projects.
+        With `why_no_boundary`, nobody is made a runner of only some projects."""
+        self._why_no_boundary = why_no_boundary
         self._db = db
         self._why_one_person = why_one_person
 
@@ -85,6 +87,17 @@ class Users:
                 f"{self._why_one_person}"
             )
 
+    def _check_limits(self, c: Connection, name: str, changed: Mapping[str, Role | None]) -> None:
+        """Roles from before the rule can still be removed, one project at a time."""
+        if not self._why_no_boundary:
+            return
+        sql = "SELECT project FROM user_roles WHERE user_name = ? AND role <> ? ORDER BY project"
+        runs_in = [project for (project,) in c.query(sql, (name, str(Role.VIEWER)))]
+        if runs_in and ALL_PROJECTS not in runs_in and not {ALL_PROJECTS, *runs_in}.isdisjoint(changed):
+            raise UserError(
+                f"{name} cannot be limited to running code in {', '.join(runs_in)}: {self._why_no_boundary}"
+            )
+
     async def add(self, name: str, roles: Mapping[str, Role | None], expires_at: dt.datetime | None = None) -> str:
         """Create a user and return its first key."""
         if not _NAME.fullmatch(name):
@@ -99,6 +112,7 @@ class Users:
                 raise UserError(f"user {name!r} already exists; {advice.ADD_KEY(user=name)}")
             _set_roles(c, name, roles)
             self._check_runners(c)
+            self._check_limits(c, name, roles)
             return _add_key(c, name, expires_at)
 
         return await self._db.write(job)
@@ -112,6 +126,7 @@ class Users:
         def job(c: Connection) -> dict[str, str]:
             _set_roles(c, name, roles)
             self._check_runners(c)
+            self._check_limits(c, name, roles)
             return dict(c.query("SELECT project, role FROM user_roles WHERE user_name = ? ORDER BY project", (name,)))
 
         return await self._keeping_an_admin(name, job)

@@ -123,7 +123,7 @@ def check_values(given: dict[str, Any], namespace: str, pods: Path | None = None
     objects = made.installation(_with_pods(chosen, pods) if pods else chosen, namespace)
     if chosen.settings or chosen.pods:
         _check_settings(chosen)
-    if chosen.projects.enabled:
+    if chosen.projects.enabled or (chosen.projects.enabled is None and chosen.mode == "serve" and chosen.auth):
         Template(chosen.projects, namespace)
     return objects
 

@@ -1,4 +1,4 @@
-"""Starts a bundled script in place of `a0`, in a pod: `python3 -ISc PRELUDE BUNDLE... a0 ...`.
+"""Starts a bundled script in place of `a0` or `fserve`, in a pod: `python3 -ISc PRELUDE BUNDLE... a0 ...`.
 
 An image's `python3` need not be the interpreter of its `a0`. It may be old or minimal, so this file is valid in Python
 3.4 and imports very little. It always ends in an `exec`: of that interpreter or, with a warning, of plain `a0`.
@@ -11,12 +11,17 @@ import signal
 import sys
 
 _GENERATED = re.compile(
-    r"(#.*|import (re|sys)|from flyte\._bin\.runtime import main|if __name__ == .__main__.:"
+    r"(#.*|import (re|sys)|from flyte\._bin\.(runtime|serve) import main|if __name__ == .__main__.:"
     r"|((el)?if )?sys\.argv\[0\].*|sys\.exit\(main\(\)\)|)$"
 )
 """A line of the script that pip, uv or conda generates. The bundle replaces only such a script."""
 _SHELL_HEADER = re.compile(r"#!/bin/sh\n'''exec' (.*) \"\$0\" \"\$@\".*\n' '''\n")
 """What installers write where a `#!` line cannot name the interpreter."""
+_LOSSES = {
+    "a0": "this task runs without replay, so a relaunch may repeat finished work, and values may change",
+    "fserve": "this app reaches no bucket but the server's, and that only with S3",
+}
+"""By program, what it lacks without the bundle."""
 _OWN_FOLDER = '"$(dirname -- "$(realpath -- "$0")")"'
 _LIKE_A_SCRIPT = """\
 import sys
@@ -31,7 +36,7 @@ def _find(program: str) -> str:
         path = os.path.join(folder, program)
         if os.path.isfile(path) and os.access(path, os.X_OK):
             return path
-    raise LookupError("a0 is not on the PATH of python3")
+    raise LookupError(program + " is not on the PATH of python3")
 
 
 def _interpreter(script: str, folder: str) -> "list[str]":
@@ -59,7 +64,7 @@ def _environment() -> "dict[bytes, bytes]":
 
 
 def main(bundle: str, *words: str) -> None:
-    start = words.index("a0")
+    start = next(index for index, word in enumerate(words) if word in _LOSSES)
     parts, program, arguments = list(words[:start]), words[start], words[start + 1 :]
     environment = _environment()
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these, and `exec` would keep that.
@@ -73,12 +78,11 @@ def main(bundle: str, *words: str) -> None:
         command += ["-c", _LIKE_A_SCRIPT.format(script, folder) + bundle] + parts + [script]
         os.execve(command[0], command + list(arguments), environment)
     except Exception as error:
-        sys.stderr.write("wingbeat: this task runs without replay, so a relaunch may repeat finished work, ")
-        print("and values may change:", error, file=sys.stderr, flush=True)
+        print("wingbeat: " + _LOSSES[program] + ":", error, file=sys.stderr, flush=True)
     try:
         os.execvpe(program, [program] + list(arguments), environment)
     except OSError as error:
-        print("wingbeat: python3 cannot execute a0:", error, file=sys.stderr)
+        print("wingbeat: python3 cannot execute " + program + ":", error, file=sys.stderr)
         sys.exit(127)
 
 

@@ -75,6 +75,7 @@ class DataOptions(TypedDict, total=False):
     host: str
     port: int
     url: str
+    replicated: bool
 
 
 class ControlOptions(TypedDict, total=False):
@@ -125,6 +126,8 @@ class Assembly(ABC):
     """For the sweep of staged uploads. `open_backend` sets it."""
     expose_editor: Expose | None = None
     """Routes the ingress to a debug session. `build_apps` sets it."""
+    why_no_boundary = ""
+    """Why no runner can be limited to some projects, and what to do. `open_backend` sets it."""
     ownership: Ownership | None = None
     """None for a server without a control plane, and for a subclass that does not call `open_ownership`."""
 
@@ -313,7 +316,9 @@ class Assembly(ABC):
             if settings.auth:
                 from wingbeat.server.access.service import Access
 
-                self.access = Access(settings, self.endpoint, self.database, self.storage.base_uri)
+                self.access = Access(
+                    settings, self.endpoint, self.database, self.storage.base_uri, self.why_no_boundary
+                )
                 await self.access.check_users()
                 options |= self.access.data_options
                 if settings.isolation == "sandbox" and isinstance(self.storage, FolderStorage):

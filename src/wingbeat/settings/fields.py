@@ -435,6 +435,14 @@ class ServeFields:
     registry_secret: str = Field("", description="A docker-registry Secret, with which builds push and tasks pull.")
     build_namespace: str = Field("", description="Where images are built. Default: the namespace, with `-builds`.")
     projects: Path | None = Field(None, description="YAML file that gives each project a namespace of its own.")
+    storage_secret: str = Field(
+        "",
+        description="With --projects: the Secret in `default-env-from-secrets` that has the bucket's variables. A "
+        "project whose namespace lacks it uses the bucket through the server.",
+    )
+    task_data_endpoint: str = Field(
+        "", description="URL of the data port for pods of projects. Default: that port on the endpoint's host."
+    )
 
 
 class ControllerFields:

@@ -38,7 +38,9 @@ class DataServer:
         allow_hosts: tuple[str, ...] = (),
         certificate: Path | None = None,
         isolated_domains: tuple[str, ...] = (),
+        replicated: bool = False,
     ) -> None:
+        self._replicated = replicated
         self._isolated_domains = isolated_domains
         self._certificate = certificate
         self.port = 0
@@ -126,6 +128,7 @@ class DataServer:
         arguments += ["--port", str(port), *(f"--allow-host={name}" for name in self._allow_hosts)]
         arguments += ["--certificate", str(self._certificate)] if self._certificate else []
         arguments += [f"--isolated-domain={name}" for name in self._isolated_domains]
+        arguments += ["--replicated"] if self._replicated else []
         with contextlib.ExitStack() as stack:
             passed = []
             if folder_of(self._storage_uri) is None:

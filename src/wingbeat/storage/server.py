@@ -372,14 +372,14 @@ class DataHandler(BaseHTTPRequestHandler):
         """Nothing: each URL is a key."""
 
 
-def _start_proxy(storage: Storage, keys_socket: int, incoming: Path) -> BucketProxy:
+def _start_proxy(storage: Storage, keys_socket: int, incoming: Path, *, replicated: bool) -> BucketProxy:
     # Imported late: a server with a storage folder starts without a cloud's client.
     from wingbeat.storage.objects import ObjectStorage
     from wingbeat.storage.proxy.keys import AccessKeys
     from wingbeat.storage.proxy.operations import BucketProxy
 
     assert isinstance(storage, ObjectStorage)
-    proxy = BucketProxy(storage, AccessKeys(socket.socket(fileno=keys_socket)), incoming)
+    proxy = BucketProxy(storage, AccessKeys(socket.socket(fileno=keys_socket)), incoming, replicated=replicated)
     threading.Thread(target=proxy.keep_sweeping, daemon=True).start()
     return proxy
 
@@ -401,6 +401,7 @@ def main() -> None:
     parser.add_argument("--certificate", type=Path, help="a PEM file with the TLS certificate chain and its key")
     parser.add_argument("--isolated-domain", action="append", default=[], help="see FolderStorage.isolated_domains")
     parser.add_argument("--keys-socket", type=int, help="a descriptor over which the server says who holds a key")
+    parser.add_argument("--replicated", action="store_true", help="keep the parts of uploads in the bucket")
     options = parser.parse_args()
     _allow_open_files()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -412,7 +413,7 @@ def main() -> None:
     server = DataHTTPServer(address, storage, signer, options.folder, options.allow_host)
     server.certificate = ServerCertificate(options.certificate) if options.certificate else None
     if options.keys_socket is not None:
-        server.proxy = _start_proxy(storage, options.keys_socket, server.incoming)
+        server.proxy = _start_proxy(storage, options.keys_socket, server.incoming, replicated=options.replicated)
 
     def until_input_ends() -> None:
         # Not sys.stdin: this thread would hold its lock at the end, which Python takes for a deadlock and aborts.

@@ -11,6 +11,7 @@ import pytest
 
 from wingbeat.plugins.operators import DASK, KINDS, RAY, SPARK, Kind
 from wingbeat.plugins.operators.plugin import missing
+from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.server.kubernetes.chart.rbac import JOBS
 
 from .support import SENT, build_all, sent
@@ -61,3 +62,22 @@ def test_what_the_sdk_sends_becomes_a_job_whose_pods_can_be_given_secrets(name: 
     given = [number for number in range(len(specs)) if f"secret-{number}" in text]
     # The first pod of a Ray job only lends its command.
     assert given == list(range(1 if kind.task_type == "ray" else 0, len(specs)))
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "spark.kubernetes.namespace",
+        "spark.kubernetes.namespace=wingbeat,",
+        "spark.master",
+        "spark.kubernetes.file.upload.path",
+        "spark.kubernetes.driver.podTemplateFile",
+        "spark.kubernetes.authenticate.driver.oauthTokenFile",
+    ],
+)
+def test_spark_in_a_projects_namespace_cannot_borrow_the_operators_rights(setting: str):
+    spec = build_all(SPARK, sent(next(name for name in SENT if sent(name).type == "spark"))).body["spec"]
+    SPARK.check_confined(spec)
+    spec["sparkConf"][setting] = "any"
+    with pytest.raises(PermanentPluginError, match="outside the project"):
+        SPARK.check_confined(spec)

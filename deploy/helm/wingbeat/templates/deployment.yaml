@@ -2,7 +2,8 @@
 {{- $serve := (eq .Values.mode "serve") }}
 {{- $name := (ternary "wingbeat-controller" "wingbeat" (not $serve)) }}
 {{- $auth := (and $serve .Values.auth) }}
-{{- $projects := (and .Values.projects .Values.projects.enabled) }}
+{{- $projectsByDefault := (and $auth (eq (or (and .Values.projects (toRawJson .Values.projects.enabled)) "") "null")) }}
+{{- $projects := (or $projectsByDefault (and .Values.projects .Values.projects.enabled)) }}
 {{- $gateway := (and (and $serve .Values.appsUrl) (ternary .Values.appsGateway (or $auth $projects) (not (eq (toRawJson .Values.appsGateway) "null")))) }}
 {{- $disk := (and $serve (or (not .Values.databaseSecret) .Values.persistence.keep)) }}
 {{- $replicas := (int (ternary .Values.replicas (ternary 2 1 (not $disk)) (not (eq (toRawJson .Values.replicas) "null")))) }}
@@ -13,7 +14,7 @@
 {{- $podValues := (ternary "" (ternary (toRawJson .Values.pods) .Values.pods (not (kindIs "string" .Values.pods))) (not .Values.pods)) }}
 {{- $pods := (printf "%s%s%s%s" $podSecret $podAccount $podSecurity $podValues) }}
 {{- $settings := (ternary "" (toRawJson .Values.settings) (not .Values.settings)) }}
-{{- $projectsFile := (ternary "" (toRawJson .Values.projects) (not $projects)) }}
+{{- $projectsFile := (ternary "" (toRawJson (merge (dict "enabled" true) (or .Values.projects (dict )))) (not $projects)) }}
 {{- $certificate := (and (and $auth (not .Values.ingress.enabled)) .Values.tlsSecret) }}
 {{- $databaseFile := (and (and $serve .Values.databaseSecret) (not (contains "\"name\":\"WINGBEAT_DATABASE\"" (toRawJson .Values.env)))) }}
 {{- $drain := (int (ternary .Values.appsDrainSeconds (ternary 600 10 (not $disk)) (not (eq (toRawJson .Values.appsDrainSeconds) "null")))) }}
@@ -205,6 +206,18 @@ spec:
             {{- if .Values.registrySecret }}
             - name: "WINGBEAT_REGISTRY_SECRET"
               value: {{ toJson .Values.registrySecret }}
+            {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_STORAGE_SECRET\"" $env)) }}
+            {{- if (and $projects .Values.storageSecret) }}
+            - name: "WINGBEAT_STORAGE_SECRET"
+              value: {{ toJson (and $projects .Values.storageSecret) }}
+            {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_TASK_DATA_ENDPOINT\"" $env)) }}
+            {{- if (ternary "" (printf "http://wingbeat.%s:8091" .Release.Namespace) (not $projects)) }}
+            - name: "WINGBEAT_TASK_DATA_ENDPOINT"
+              value: {{ toJson (ternary "" (printf "http://wingbeat.%s:8091" .Release.Namespace) (not $projects)) }}
             {{- end }}
             {{- end }}
             {{- if (not (contains "\"name\":\"WINGBEAT_BUILD_NAMESPACE\"" $env)) }}

@@ -2,8 +2,10 @@
 {{- $serve := (eq .Values.mode "serve") }}
 {{- $name := (ternary "wingbeat-controller" "wingbeat" (not $serve)) }}
 {{- $auth := (and $serve .Values.auth) }}
-{{- $projects := (and .Values.projects .Values.projects.enabled) }}
+{{- $projectsByDefault := (and $auth (eq (or (and .Values.projects (toRawJson .Values.projects.enabled)) "") "null")) }}
+{{- $projects := (or $projectsByDefault (and .Values.projects .Values.projects.enabled)) }}
 {{- $gateway := (and (and $serve .Values.appsUrl) (ternary .Values.appsGateway (or $auth $projects) (not (eq (toRawJson .Values.appsGateway) "null")))) }}
+{{- $buildNamespace := (or (and .Values.registry .Values.builds.existingNamespace) (printf "%s-builds" .Release.Namespace)) }}
 {{- if $serve }}
 ---
 apiVersion: "v1"
@@ -147,6 +149,14 @@ spec:
             matchLabels:
               wingbeat.dev/server: {{ toJson .Release.Namespace }}
         {{- end }}
+    {{- end }}
+    {{- if (and $projects .Values.registry) }}
+    - ports:
+        - port: 8091
+      from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: {{ toJson $buildNamespace }}
     {{- end }}
     {{- if (and $serve (or (or .Values.networkPolicy.clients .Values.ingress.enabled) (not (eq .Values.service.type "ClusterIP")))) }}
     - ports:

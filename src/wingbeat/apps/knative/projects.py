@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 from collections.abc import AsyncIterator, Callable
 from functools import partial
+from pathlib import Path
 from typing import Protocol
 
 import msgspec
@@ -16,12 +18,19 @@ from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.recorder import recorder_of
 from wingbeat.concurrency.supervisor import cancel, supervise
 from wingbeat.control.rpc.errors import NotNow
+from wingbeat.execution.credentials import Workload
 from wingbeat.kubernetes import ApiError, Unreachable
+from wingbeat.plugins.pod.bucket_keys import Holder, PodKeys
+from wingbeat.sdk.bundle import in_place_of_a0
+from wingbeat.sdk.runtime import bucket_proxy
 
 
 class Namespaces(Protocol):
     @property
     def name(self) -> Callable[[str], str]: ...
+
+    @property
+    def bucket_keys(self) -> PodKeys | None: ...
 
     async def problem(self, project: str) -> str: ...
 
@@ -57,6 +66,8 @@ class ProjectApps:
         if self._home.has(app) and (await self._home.observe(app)).serving:
             self._moving.setdefault(app, "")
         backend = await self._ready(app.project)
+        if (keys := self._namespaces.bucket_keys) and keys.serves(app.project):
+            revision = _with_bucket_key(revision, keys)
         if self._home.has(app) and (waiting := await self._move(revision, backend)):
             status = f"moving to namespace {self._namespaces.name(app.project)}: {waiting}"
             if app in self._moving:
@@ -153,6 +164,19 @@ class ProjectApps:
     async def _forward(self, backend: KnativeBackend) -> None:
         async for app in backend.changes():
             self._changes.add(app)
+
+
+def _with_bucket_key(revision: Revision, keys: PodKeys) -> Revision:
+    """It is no part of a revision's hash, because it depends on the namespace."""
+    app, template = revision.app, copy.deepcopy(revision.template)
+    keys.give(template["spec"], Holder(Workload("app", app.org, app.project, app.domain, app.name)))
+    for container in template["spec"]["containers"]:
+        part = "command" if container.get("command") else "args"
+        if (container.get(part) or [""])[0] == "fserve":
+            container[part] = [*in_place_of_a0(Path(bucket_proxy.__file__)), *container[part]]
+    others = tuple(_with_bucket_key(each, keys) for each in revision.others)
+    fallback = revision.fallback and _with_bucket_key(revision.fallback, keys)
+    return msgspec.structs.replace(revision, template=template, others=others, fallback=fallback)
 
 
 def _is_ready(seen: Observation) -> bool:

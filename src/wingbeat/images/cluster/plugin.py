@@ -38,7 +38,7 @@ from wingbeat.plugins.pod.refusals import already_exists, refused, system_failur
 from wingbeat.plugins.pod.settings import Json
 from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
-from wingbeat.resources import PluginPhase, Reason
+from wingbeat.resources import ActionId, PluginPhase, Reason
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE
 from wingbeat.sdk.text import advice
 
@@ -60,9 +60,9 @@ class BuildPlugin(PodPlugin):
         registry: Callable[[str], Registry],
         *,
         namespace: str,
-        storage_variables: Callable[[str], Awaitable[dict[str, str]]],
+        storage_variables: Callable[[ActionId], Awaitable[dict[str, str]]],
     ) -> None:
-        """`tasks` is where tasks run, and their secrets are. The callables take a project, or "" for the server."""
+        """`tasks` is where tasks run, and their secrets are. `registry` takes a project, or "" for the server."""
         super().__init__(
             tasks.client,
             tasks.storage,
@@ -94,7 +94,7 @@ class BuildPlugin(PodPlugin):
 
     async def _build(self, context: TaskExecutionContext, pod_template: Json | None) -> Json:
         request = await read_request(self._storage, context.input_uri)
-        registry, variables = self._registry(context.id.project), await self._storage_variables(context.id.project)
+        registry, variables = self._registry(context.id.project), await self._storage_variables(context.id)
         target = registry.target(request.name, context.id.project)
         force = context.action.metadata.annotations.get(ANNOTATION_CACHE_OVERWRITE) == "true"
         label = digest_of([target])

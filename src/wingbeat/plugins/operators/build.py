@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
@@ -21,7 +22,7 @@ from wingbeat.plugins.pod import (
     build_pod,
 )
 from wingbeat.plugins.pod.credentials import is_credential
-from wingbeat.resources import ObjectMeta
+from wingbeat.resources import ActionId, ObjectMeta
 
 _NOBODYS = "shared"
 _OF_ACTIONS = frozenset({"run", "action", LABEL_ATTEMPT, LABEL_GENERATION, LABEL_HELPER, LABEL_MANAGED})
@@ -45,6 +46,7 @@ def build_job(
     namespace: str,
     pod_template: Json | None = None,
     secrets_follow: bool = False,
+    give_bucket_key: Callable[[Json, ActionId], None] = lambda spec, id: None,
 ) -> Built:
     """Raises PermanentPluginError for a task that cannot run so."""
     specs: list[Json] = []
@@ -63,6 +65,7 @@ def build_job(
     def part(role: Role) -> Json:
         """Operators name and own their pods themselves."""
         body = pod(role)
+        give_bucket_key(body["spec"], context.id)
         specs.append(body["spec"])
         about = body["metadata"]
         labels = {**about["labels"], LABEL_ACTION: context.action.metadata.uid}

@@ -71,6 +71,8 @@ class Kind(msgspec.Struct, frozen=True, kw_only=True):
     """The dotted path of a field that the task did not ask for. It is left out if the operator is too old for it."""
     suspend_field: str = ""
     """The dotted path, within `spec`, by which Kueue starts the job. Empty if Kueue cannot manage this kind."""
+    check_confined: Callable[[Json], None] = lambda spec: None
+    """Raises PermanentPluginError for a `spec` with which the operator would act outside the job's namespace."""
 
 
 def custom(template: Any, message: M) -> M:

@@ -195,6 +195,13 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         return all(pod.unscheduled for pod in self._pods(found))
 
     async def _build(self, context: TaskExecutionContext, pod_template: Json | None) -> Json:
+        keys = self.cluster.bucket_keys
+        if keys is not None and keys.needs_hooks and keys.serves(context.id.project):
+            raise PermanentPluginError(
+                "BucketUnreachable",
+                f"the pods of a {self.kind} reach only an S3 bucket through Wingbeat; ask the administrator to give "
+                f"project {context.id.project} its own credentials for the bucket",
+            )
         built = build_job(
             self._kind,
             context,
@@ -204,8 +211,11 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
             namespace=self._namespace,
             pod_template=pod_template,
             secrets_follow=self._secrets is not None,
+            give_bucket_key=self.cluster.give_bucket_key,
         )
         self.cluster.pods.kueue.submit(built.body, context.queue, self._kind.suspend_field)
+        if self.cluster.is_confined:
+            self._kind.check_confined(built.body["spec"])
         for spec in built.specs:
             if self._secrets is not None:  # Beside Flyte, the job is as its executor makes it.
                 refuse_editor(spec, context)

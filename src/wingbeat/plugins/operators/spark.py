@@ -38,6 +38,20 @@ _SUBMISSIONS = 14
 """How often the operator tries again to hand the application over, which a quota may forbid for a while."""
 
 
+_OF_THE_OPERATOR = re.compile(
+    r"spark\.(master|submit\..*|kerberos\.keytab|jars\.ivySettings|kubernetes\.(namespace|context|driver\.master"
+    r"|file\.upload\.path|kerberos\.krb5\.path|(driver|executor)\.(podTemplateFile|pod\.featureSteps)"
+    r"|authenticate\.(submission\..*|driver\.(?!mounted\.).*File)))"
+)
+"""Settings with which `spark-submit` acts as the operator: in another namespace, or on the operator's own files."""
+
+
+def check_confined(spec: Json) -> None:
+    for name in spec["sparkConf"]:
+        if _OF_THE_OPERATOR.fullmatch(name.partition("=")[0].strip()):
+            raise bad(f"the Spark setting {name} would use the operator's rights outside the project; remove it")
+
+
 def build(job: Job) -> Json:
     asked = custom(job.template, spark_pb2.SparkJob())
     if not (asked.mainApplicationFile or asked.mainClass):
@@ -169,4 +183,5 @@ SPARK = Kind(
     build=build,
     judge=judge,
     page=page,
+    check_confined=check_confined,
 )

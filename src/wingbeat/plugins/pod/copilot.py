@@ -9,14 +9,16 @@ the pod has finished when they are stored. While other containers keep the pod a
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins.common.references import escape
-from wingbeat.plugins.container import RUNNER, data_request
+from wingbeat.plugins.container import data_request
 from wingbeat.plugins.pod.pods import UPLOADER, Pod
 from wingbeat.plugins.pod.settings import CoPilot, Json
 from wingbeat.plugins.pod.targets import Target
+from wingbeat.sdk import copilot
 from wingbeat.sdk.bundle import bundle
 
 DOWNLOADER = "flyte-copilot-downloader"
@@ -41,7 +43,7 @@ def add_copilot(
         return {
             "name": name,
             "image": settings.image,
-            "command": ["python", "-c", *bundle(RUNNER)],
+            "command": ["python", "-c", *bundle(Path(copilot.__file__))],
             "args": [escape(json.dumps({**request, "step": step}))],
             "volumeMounts": [*mounts, {"name": SIGNS, "mountPath": SIGNS_PATH}],
             "resources": {"requests": resources, "limits": dict(resources)},

@@ -15,12 +15,14 @@ from typing import Any, Generic, Protocol, TypeVar
 import msgspec
 
 from wingbeat.execution import Contract, TaskExecutionContext
+from wingbeat.execution.credentials import Workload
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Resource, Unreachable
 from wingbeat.plugins.attempt.results import clear, conclude
 from wingbeat.plugins.base import BasePlugin
 from wingbeat.plugins.common.traceback import SEARCHED_LINES
 from wingbeat.plugins.container import data_config
 from wingbeat.plugins.pod import withdrawal
+from wingbeat.plugins.pod.bucket_keys import Holder, PodKeys
 from wingbeat.plugins.pod.build import FINALIZER, LABEL_ATTEMPT, LABEL_GENERATION
 from wingbeat.plugins.pod.capacity import PodCapacity
 from wingbeat.plugins.pod.classify import Verdict, ended_with
@@ -65,6 +67,16 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     """For pods that would have no owner."""
     capacity: PodCapacity | None = None
     """Without it, pending pods have no limit, and an action that a quota refuses tries again by itself."""
+    bucket_keys: PodKeys | None = None
+    """Without them, pods have the bucket's credentials from their settings."""
+    is_confined: bool = False
+    """The namespace is one project's, and nothing that a task asks for may lead out of it."""
+
+    def give_bucket_key(self, spec: Json, id: ActionId, *, pod: str = "") -> None:
+        """For a pod with the credential of the run of `id`, or with its own as the reusable `pod`."""
+        if self.bucket_keys is not None:
+            workload = Workload("pod" if pod else "run", id.org, id.project, id.domain, pod or id.run)
+            self.bucket_keys.give(spec, Holder(workload, id.run))
 
     async def prepare_creation(self, context: TaskExecutionContext, kind: str, body: Json, holder: str = "") -> None:
         """Move the credentials of `body` into a Secret, which lasts as long as the pod `holder`, or else the run.

@@ -16,6 +16,7 @@ from wingbeat.plugins.attempt.results import announce_abort
 from wingbeat.plugins.common.references import substitute
 from wingbeat.plugins.container.requests import data_config, input_renderer
 from wingbeat.plugins.pod import finalizer
+from wingbeat.plugins.pod.bucket_keys import PodKeys
 from wingbeat.plugins.pod.build import build_pod
 from wingbeat.plugins.pod.capacity import PodCapacity
 from wingbeat.plugins.pod.classify import STARTING, Verdict, classify, ended_with, last_verdict, terminating
@@ -76,6 +77,8 @@ class PodPlugin(KubernetesPlugin[Pod]):
         kueue: Queues | None = None,
         capacity: PodCapacity | None = None,
         masks: SecretMasks | None = None,
+        bucket_keys: PodKeys | None = None,
+        is_confined: bool = False,
     ) -> None:
         """Without `secrets` a webhook of the cluster has to put them into pods. With `editor_key`, the app gateway
         serves debug sessions."""
@@ -96,6 +99,8 @@ class PodPlugin(KubernetesPlugin[Pod]):
                 credentials=CredentialSecrets(client, namespace),
                 owner=owner,
                 capacity=capacity,
+                bucket_keys=bucket_keys,
+                is_confined=is_confined,
             )
         )
 
@@ -259,10 +264,11 @@ class PodPlugin(KubernetesPlugin[Pod]):
         self._pods.kueue.submit(body, context.queue)
         if self._editor_key or self._secrets is not None:  # Beside Flyte, the pod is as its executor makes it.
             protect_editor(body, context, self._editor_key)
+        await self._give_secrets(context, body["spec"])
+        self.cluster.give_bucket_key(body["spec"], context.id)
         hooks = await self._replay.store(self._storage, context, self.cluster.contract)
         self._replay.add(body, context, self.cluster.contract, hooks)
         tolerate_lost_node(body["spec"], self._settings)
-        await self._give_secrets(context, body["spec"])
         if data_config(context.template) is not None:
             for container in body["spec"]["containers"]:
                 for part in ("command", "args"):

@@ -28,12 +28,14 @@ from wingbeat.plugins.protocol import HOOKS_UNAVAILABLE, Transition
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.sdk.bundle import in_place_of_a0, library
 from wingbeat.sdk.replay import contract as hooks_contract
-from wingbeat.sdk.runtime import hooks_loader
+from wingbeat.sdk.runtime import hooks_loader, proxied_loader
+from wingbeat.sdk.runtime.bucket_proxy import PROXY_VARIABLE
 from wingbeat.sdk.values import hooks as value_hooks
 from wingbeat.storage import OutsideStorage, Storage, StorageUnavailable
 
 HOOKS = Path(hooks_contract.__file__).with_name("hooks.py")
 LOADER = Path(hooks_loader.__file__)
+PROXIED_LOADER = Path(proxied_loader.__file__)
 VALUE_HOOKS = Path(value_hooks.__file__)
 OPT_OUT = "WINGBEAT_HOOKS"
 """If this variable of a task or run is `off`, the pod starts `a0` itself."""
@@ -115,7 +117,8 @@ class ReplayHooks:
             annotations[ANNOTATION_VALUES_ONLY] = "true"
             container[part] = [*in_place_of_a0(VALUE_HOOKS), *container[part]]
             return
-        container[part] = [*in_place_of_a0(LOADER if location else HOOKS), *container[part]]
+        loader = PROXIED_LOADER if any(each["name"] == PROXY_VARIABLE for each in container["env"]) else LOADER
+        container[part] = [*in_place_of_a0(loader if location else HOOKS), *container[part]]
         variables = variables | secret_sources(context.template)
         if location:
             variables[hooks_loader.HOOKS_VARIABLE] = location

@@ -163,6 +163,7 @@ class PodWorkers(WarmProcesses[End]):
                     key_digest=hashlib.sha256(await self._show(name)).hexdigest(),
                     contract=self._cluster.contract,
                 )
+                self._cluster.give_bucket_key(body["spec"], context.id, pod=name)
                 await self._cluster.prepare_creation(context, "pod", body, holder=name)
                 if self._cluster.owner is not None:
                     await self._cluster.owner.adopt(body)

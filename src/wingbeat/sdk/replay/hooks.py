@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 from ..guards import SdkIncompatible, install_or_refuse, refusal, refuse_calls
 from ..needs import replace, replace_coroutine, unmet
 from ..runtime.arguments import ignored_arguments
+from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
 from ..runtime.dependencies import install as install_dependencies
 from ..runtime.dependencies import launch_options
 from ..runtime.folder_uploads import FEATURE as UPLOADS
@@ -521,6 +522,7 @@ def enable(options: str = "") -> None:
 
 if __name__ == "__main__":
     mask_output()
+    install_bucket_proxy()
     enable()
     del sys.argv[0]
     import_module("flyte._bin.runtime").main()

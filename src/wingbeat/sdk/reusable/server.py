@@ -44,6 +44,7 @@ from ..filesystem.free_space import FreeSpace
 from ..needs import unmet
 from ..replay.hooks import enable as enable_replay
 from ..replay.hooks import install as install_hooks
+from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
 from ..runtime.imports import IMPORTS
 from ..runtime.masking import mask_output
 from ..runtime.ports import notice_silence as notice_silence
@@ -311,6 +312,7 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
             print(f"wingbeat: {adapter}: {why_not}", file=sys.stderr)
     if path.isdigit():
         mask_output()
+        install_bucket_proxy()
     install_hooks()
     follow_attempts()
     separate_conditions()

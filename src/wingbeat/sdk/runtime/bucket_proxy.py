@@ -1,8 +1,8 @@
-"""Sends a sandbox's requests for stored data to the server's bucket proxy. See docs/decisions/0047-bucket-proxy.md.
+"""Sends a task's requests for stored data to the server's bucket proxy. See docs/decisions/0047-bucket-proxy.md.
 
-With S3, Amazon's variables lead every client there, unless the task has keys of its own. These patches decide by the
-location instead, so they also hold for such a task and for the other clouds. They also keep a client that was given
-other keys away from the proxy.
+With S3, variables lead there unless the task has keys of its own: Amazon's in a sandbox, and the SDK's in a pod. These
+patches decide by the location instead, so they also hold for such a task and for the other clouds. They also keep a
+client that was given other keys away from the proxy. Pods get this file through `bundle.py`.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from .. import needs
 from ..filesystem.visibility import NOT_GIVEN
+from ..needs import installed, unmet
 from .deferred import after_import
 
 FEATURE = "bucket proxy"
@@ -38,6 +38,8 @@ _RETRIES = {
     "backoff": {"init_backoff": dt.timedelta(seconds=0.1), "max_backoff": dt.timedelta(seconds=3), "base": 2},
 }
 """A task waits for a server that restarts."""
+_IDENTITIES = ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI")
+"""Variables of a pod's workload identity."""
 _Function = Callable[..., Any]
 
 
@@ -62,7 +64,7 @@ def _normalized(uri: str) -> str:
 
 
 def current() -> Proxy | None:
-    """None outside a sandbox, and with a storage folder."""
+    """None where the process reaches the storage by itself."""
     text = os.environ.get(PROXY_VARIABLE)
     return Proxy(*json.loads(text)) if text else None
 
@@ -118,7 +120,7 @@ def _construct_store(proxy: Proxy, original: _Function) -> _Function:
             return open_store(proxy, f"s3://{bucket}")
         store = original(self, bucket)
         is_s3 = _protocol(self) in ("s3", "s3a")
-        if is_s3 and "endpoint" not in store.config and os.environ.get(ENDPOINT_VARIABLE) == proxy.url:
+        if is_s3 and store.config.get("endpoint", os.environ.get(ENDPOINT_VARIABLE)) == proxy.url:
             return _elsewhere(proxy, store)
         return store
 
@@ -129,9 +131,14 @@ def _elsewhere(proxy: Proxy, store: Any) -> Any:
     """The same store at the real endpoint. Without other keys, it can still read public data."""
     config = dict(store.config)
     region = config.get("region") or os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION") or "us-east-1"
-    config["endpoint"] = proxy.store_url or f"https://s3.{region}.amazonaws.com"
-    key_id = config.get("access_key_id") or os.environ.get("AWS_ACCESS_KEY_ID")
-    if key_id == proxy.key_id and store.credential_provider is None:
+    own = os.environ.get(ENDPOINT_VARIABLE, "")
+    own = "" if own == proxy.url else own
+    config["endpoint"] = own or proxy.store_url or f"https://s3.{region}.amazonaws.com"
+    if config.get("access_key_id") == proxy.key_id:
+        del config["access_key_id"]
+        config.pop("secret_access_key", None)
+    key_id = config.get("access_key_id") or os.environ.get("AWS_ACCESS_KEY_ID") or proxy.key_id
+    if key_id == proxy.key_id and store.credential_provider is None and not any(map(os.environ.get, _IDENTITIES)):
         config["skip_signature"] = True
     options = {name: getattr(store, name) for name in ("client_options", "retry_config", "credential_provider")}
     return type(store)(config=config, **options)
@@ -222,11 +229,11 @@ def _patch_after_import(proxy: Proxy, module: str, attribute: str, wrap: _Wrap) 
 def install() -> str:
     """Returns "" on success, and where there is no proxy. Otherwise the result says why obstore does not fit."""
     proxy = current()
-    if proxy is None or FEATURE in needs.installed():
+    if proxy is None or FEATURE in installed():
         return ""
-    if problem := needs.unmet(NEEDS):
+    if problem := unmet(NEEDS):
         return problem
-    needs.installed().add(FEATURE)
+    installed().add(FEATURE)
     filesystem = import_module("obstore.fsspec").FsspecStore
     _patch(proxy, filesystem, "_split_path", _split_path)
     _patch(proxy, filesystem, "_construct_store", _construct_store)
@@ -239,3 +246,15 @@ def install() -> str:
     _patch_after_import(proxy, "botocore.session", "Session.create_client", _create_client)
     _patch_after_import(proxy, "aiobotocore.session", "AioSession.create_client", _create_client)
     return ""
+
+
+def install_in_pod() -> None:
+    """With S3, an SDK that the patches do not fit still finds the proxy by its variables."""
+    if problem := install():
+        print(f"wingbeat: the {FEATURE} does not fit this version of flyte: {problem}", file=sys.stderr)
+
+
+if __name__ == "__main__":
+    install_in_pod()
+    del sys.argv[0]
+    import_module("flyte._bin.serve").main()

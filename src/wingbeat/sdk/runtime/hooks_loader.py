@@ -4,6 +4,7 @@ import hashlib
 import os
 import sys
 import zlib
+from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
@@ -44,9 +45,14 @@ def install() -> None:
     entrypoints.load_and_run_task = load_and_run_task
 
 
-if __name__ == "__main__":
+def main(prepare: Callable[[], None] = lambda: None) -> None:
     mask_output()
     with starting_one_task(own_folder=False):
+        prepare()
         install()
     del sys.argv[0]
     import_module("flyte._bin.runtime").main()
+
+
+if __name__ == "__main__":
+    main()

@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import Any
 
 from ..needs import unmet
+from .bucket_proxy import install_in_pod as install_bucket_proxy
 from .links import NEEDS as LINK_NEEDS
 from .links import install as install_links
 
@@ -34,6 +35,7 @@ def install() -> None:
 
 
 if __name__ == "__main__":
+    install_bucket_proxy()
     install()
     if not unmet(LINK_NEEDS):
         install_links()

@@ -51,12 +51,19 @@ from wingbeat.storage import DataServer, Signer
 
 
 class Access:
-    """`endpoint` is the server's URL for tasks. Raises SettingsError."""
+    """`endpoint` is the server's URL for tasks. `why_no_boundary` is for `Users`. Raises SettingsError."""
 
-    def __init__(self, settings: Settings, endpoint: str, database: Database, storage_root: str) -> None:
+    def __init__(
+        self, settings: Settings, endpoint: str, database: Database, storage_root: str, why_no_boundary: str = ""
+    ) -> None:
+        groups = GroupRoles(settings.oidc_roles)
+        if why_no_boundary and (limited := ", ".join(groups.limited_runners)):
+            raise SettingsError(
+                f"oidc_roles cannot limit {limited} to running code in some projects: {why_no_boundary}"
+            )
         self.settings = settings
         self.vault = Vault(database, settings.data_dir / "secrets.key")
-        self.users = Users(database, settings.why_one_person)
+        self.users = Users(database, settings.why_one_person, why_no_boundary)
         self.image_builder = "remote"
         """For the client configurations that are handed out."""
         self.audit = AuditLog(database)
@@ -64,7 +71,7 @@ class Access:
         self.keys = KeyLogin(self.users, self.vault.derive("access tokens"), self.throttle, self.audit)
         self.workloads = Workloads(self.vault.derive("workload tokens"))
         self.locations = Locations(storage_root, settings.domains)
-        self.sessions = Sessions(database, self.users, GroupRoles(settings.oidc_roles), settings.session_ttl)
+        self.sessions = Sessions(database, self.users, groups, settings.session_ttl)
         self.sso = None
         if settings.oidc_issuer:
             from wingbeat.server.access.sso import SingleSignOn

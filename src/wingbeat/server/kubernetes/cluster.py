@@ -226,6 +226,7 @@ class ClusterEngine:
     def _plugins_in(self, contract: Contract, pods: PodSettings, secrets: ClusterSecrets | None) -> NamespacePlugins:
         """Tasks run in the namespace of the apps that they find."""
         settings, namespace = self._settings, contract.apps_namespace
+        projects = None if namespace == settings.namespace else self._projects
         plugin = PodPlugin(
             self._client,
             self._storage,
@@ -235,6 +236,8 @@ class ClusterEngine:
             kueue=parse_kueue(settings.kueue),
             capacity=self._capacity,
             masks=self.masks,
+            bucket_keys=projects.bucket_keys if projects else None,
+            is_confined=projects is not None,
             settings=pods,
             secrets=secrets,
             owner=None

@@ -8,14 +8,16 @@ from functools import partial
 from typing import Any
 
 from wingbeat.control.data.images import Builder
+from wingbeat.execution.credentials import Workload
 from wingbeat.images import secret_variable
 from wingbeat.images.cluster.plugin import POLL_SECONDS, TASK_TYPE, BuildPlugin
 from wingbeat.images.cluster.registry import Registry, RegistryError
 from wingbeat.kubernetes import ApiError, Client
 from wingbeat.kubernetes.secrets import DOCKER_KEY
 from wingbeat.plugins.pod import Cluster, NotYet
+from wingbeat.plugins.pod.bucket_keys import Holder
 from wingbeat.plugins.protocol import Transition
-from wingbeat.resources import PluginPhase
+from wingbeat.resources import ActionId, PluginPhase
 from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces
 from wingbeat.server.kubernetes.projects.secrets import read_secret
 from wingbeat.settings.model import Settings
@@ -50,12 +52,15 @@ class ImageBuilds:
         namespace = self._projects.name(project) if self._projects and project else self._settings.namespace
         return Registry(self._settings.registry, partial(self._docker_config, namespace))
 
-    async def _storage_variables(self, project: str) -> dict[str, str]:
+    async def _storage_variables(self, id: ActionId) -> dict[str, str]:
         """Raises NotYet."""
+        project = id.project
         if self._projects is None:
             return access_variables(self._settings.storage_uri, os.environ)
         if problem := await self._projects.problem(project):
             raise NotYet(Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=problem, check_after=POLL_SECONDS))
+        if (keys := self._projects.bucket_keys) and keys.serves(project):
+            return keys.variables(Holder(Workload("run", id.org, project, id.domain, id.run), id.run))
         pods = self._projects.pods
         found: dict[str, str] = {}
         for name in pods.default_env_from_secrets:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
@@ -12,6 +13,7 @@ from wingbeat.apps.knative.certificates import CertificateCopies
 from wingbeat.apps.knative.editors import expose
 from wingbeat.apps.knative.ingress import Gateway
 from wingbeat.apps.service import AppServing
+from wingbeat.auth.workloads import IsRunning
 from wingbeat.concurrency.supervisor import Supervisor
 from wingbeat.control.masking.runs import SecretsUnavailable
 from wingbeat.control.tenancy.cluster_secrets import ClusterKeeper
@@ -37,6 +39,7 @@ from wingbeat.server.kubernetes.image_builds import ImageBuilds
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.pod_metrics import PodMetrics
 from wingbeat.server.kubernetes.podlogs import PodLogs
+from wingbeat.server.kubernetes.projects.bucket_access import PodAccess
 from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces, load_template
 from wingbeat.server.kubernetes.run_waits import record_wait
 from wingbeat.server.kubernetes.shared_keys import ensure_keys
@@ -46,6 +49,11 @@ from wingbeat.server.kubernetes.workloads import workload_checks
 from wingbeat.settings.model import Settings
 from wingbeat.storage import Storage, open_storage
 from wingbeat.stores.kubernetes import KubernetesStore, RecordReceiver
+
+ONE_NAMESPACE = (
+    "all projects share one namespace, in which a runner has every Secret and all data. Give the role in all projects, "
+    "or give each project a namespace, with the chart's `projects.enabled: true` or with --projects"
+)
 
 
 class _OnKubernetes(Assembly):
@@ -145,6 +153,8 @@ class ClusterServer(_OnKubernetes):
 
     async def open_backend(self) -> None:
         template = load_template(self.settings)
+        self.why_no_boundary = "" if template else ONE_NAMESPACE
+        self.data_options["replicated"] = True
         await self._connect()
         namespace, projects = self.settings.namespace, None
         self.usage_probe = PodMetrics(self.client, self.database)
@@ -167,8 +177,8 @@ class ClusterServer(_OnKubernetes):
         if self.access:
             self.signing_key = self.access.workloads.key
             self.access.workloads.checks = workload_checks(self.database, self.client, namespace, names)
-        if self.access and not projects:
-            log.warning("runners of every project can use all Secrets and service accounts", namespace=namespace)
+        if projects and self.access and self.settings.storage_folder is None:
+            self._serve_bucket(projects, self.access.workloads.checks)
         elif projects and not self.access:
             log.warning("without --auth, any task can act in every project through the API")
         self._secrets = ClusterSecrets(self.client, namespace)
@@ -186,6 +196,12 @@ class ClusterServer(_OnKubernetes):
         else:
             self.store = in_cluster = KubernetesStore(self.client, RecordReceiver(self.database), namespace=namespace)
             self._stack.push_async_callback(in_cluster.close)
+
+    def _serve_bucket(self, projects: ProjectNamespaces, checks: Mapping[str, IsRunning]) -> None:
+        domains = self.settings.domains
+        keys = projects.use_bucket_proxy(self.settings, self.signing_key, self.data_server.port)
+        self.data_server.find_key = PodAccess(keys, self.database, checks, domains).find
+        self.storage.isolated_domains = domains
 
     async def secret_values(self, run: RunId, group: str, key: str) -> list[bytes]:
         """A project's namespace may have a Secret of its own in place of the copy."""

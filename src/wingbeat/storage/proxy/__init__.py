@@ -6,5 +6,5 @@ See docs/decisions/0047-bucket-proxy.md.
 - `scope.py`: what a key may read and write.
 - `keys.py`: how the data process asks the server who holds a key. `signature.py` checks a request against the answer.
 - `exchange.py`: one HTTP request and its response. `documents.py` has S3's XML and errors.
-- `operations.py`: S3's operations, with `reading.py`, `listing.py` and `multipart.py`.
+- `operations.py`: S3's operations, with `reading.py`, `listing.py`, `multipart.py` and `staged.py`.
 """

@@ -18,7 +18,7 @@ from cachetools import TTLCache
 from wingbeat.storage.protocol import StorageUnavailable
 from wingbeat.storage.proxy.scope import DataScope
 
-_KEY_ID = re.compile(r"[\w.-]{1,200}", re.ASCII)
+_KEY_ID = re.compile(r"[\w.-]{1,1000}", re.ASCII)
 _CACHE_SECONDS = 1.0
 """How long a key outlives its holder."""
 
@@ -29,7 +29,7 @@ class AccessKey(msgspec.Struct, frozen=True):
 
 
 FindKey = Callable[[str], Awaitable[AccessKey | None]]
-"""By its id, the key of a task or app that is running."""
+"""By its id, the key of a task or app that is running. Raises StorageUnavailable while that is not known."""
 
 
 class _Answer(msgspec.Struct, frozen=True):
@@ -44,7 +44,8 @@ async def answer_questions(connection: socket.socket, finder: Callable[[], FindK
         while question := await reader.readline():
             answer = _Answer(is_ready=False)
             if find := finder():
-                answer = _Answer(is_ready=True, key=await find(question.decode().strip()))
+                with contextlib.suppress(StorageUnavailable):
+                    answer = _Answer(is_ready=True, key=await find(question.decode().strip()))
             writer.write(msgspec.json.encode(answer) + b"\n")
 
 
@@ -73,4 +74,4 @@ class AccessKeys:
             answer = msgspec.json.decode(self._answers.readline(), type=_Answer)
             if answer.is_ready:
                 return answer.key
-        raise StorageUnavailable("the server is starting or stopping; try again")
+        raise StorageUnavailable("the server cannot check the key at the moment; try again")

@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import IO, Any, BinaryIO
 
 import msgspec
 import obstore
@@ -28,19 +28,20 @@ from wingbeat.common.files import write_durably
 from wingbeat.storage.proxy.documents import S3Error
 
 MAX_PARTS = 10_000
-_SMALLEST_CHUNK = 5 << 20
+SMALLEST_CHUNK = 5 << 20
 _BYTES_IN_FLIGHT = 64 << 20
 """Of one upload to the bucket, in memory."""
 _UPLOADS = 8
 """How many are passed on before they are complete, and how many others are sent at once."""
 _IDLE_SECONDS = 60.0
 """Without the next part for this long, an upload is sent only once it is complete."""
-_REMEMBERED_SECONDS = 3600.0
+REMEMBERED_SECONDS = 3600.0
 """How long a client that has missed the response can complete an upload again."""
-_RANDOM_NAME = re.compile("[0-9a-f]{32}")
+RANDOM_NAME = re.compile("[0-9a-f]{32}")
 """The id of an upload, or the tag of a part."""
-_DESCRIPTION = "upload.json"
-_RESULT = "etag"
+DESCRIPTION = "upload.json"
+RESULT = "etag"
+_FILE_SLOTS = threading.Semaphore(12)
 
 
 class Upload(msgspec.Struct, frozen=True):
@@ -108,11 +109,11 @@ class MultipartUploads:
         """Returns its id."""
         upload_id = secrets.token_hex(16)
         (self._folder / upload_id).mkdir(mode=0o700, parents=True)
-        (self._folder / upload_id / _DESCRIPTION).write_bytes(msgspec.json.encode(upload))
+        (self._folder / upload_id / DESCRIPTION).write_bytes(msgspec.json.encode(upload))
         with self._lock:
             if len(self._early) < _UPLOADS:
                 queue = _PartQueue()
-                self._early[upload_id] = (queue, _in_thread(lambda: self._send_early(upload_id, upload, queue)))
+                self._early[upload_id] = (queue, in_thread(lambda: self._send_early(upload_id, upload, queue)))
         return upload_id
 
     def add_part(self, upload_id: str, path: str, number: int, write: Callable[[BinaryIO], None]) -> str:
@@ -135,7 +136,7 @@ class MultipartUploads:
         upload = self._find(upload_id, path)
         with self._lock:
             if upload_id not in self._completing:
-                self._completing[upload_id] = _in_thread(lambda: self._complete(upload_id, upload, tags))
+                self._completing[upload_id] = in_thread(lambda: self._complete(upload_id, upload, tags))
             return self._completing[upload_id]
 
     def abort(self, upload_id: str, path: str) -> None:
@@ -147,10 +148,10 @@ class MultipartUploads:
         """Discard the uploads of keys that have ended, by `is_live`, and forget those that were completed long ago."""
         for folder in self._folder.glob("*"):
             with contextlib.suppress(FileNotFoundError):
-                is_old = time.time() - folder.stat().st_mtime > _REMEMBERED_SECONDS
+                is_old = time.time() - folder.stat().st_mtime > REMEMBERED_SECONDS
                 upload = self._description(folder.name)
                 is_orphan = upload is not None and not is_live(upload.key_id)
-                if is_orphan or (is_old and (upload is None or (folder / _RESULT).exists())):
+                if is_orphan or (is_old and (upload is None or (folder / RESULT).exists())):
                     self._discard(folder.name)
 
     def _discard(self, upload_id: str) -> None:
@@ -160,26 +161,25 @@ class MultipartUploads:
 
     def _description(self, upload_id: str) -> Upload | None:
         try:
-            return msgspec.json.decode((self._folder / upload_id / _DESCRIPTION).read_bytes(), type=Upload)
+            return msgspec.json.decode((self._folder / upload_id / DESCRIPTION).read_bytes(), type=Upload)
         except (FileNotFoundError, msgspec.DecodeError):
             return None
 
     def _find(self, upload_id: str, path: str) -> Upload:
-        upload = self._description(upload_id) if _RANDOM_NAME.fullmatch(upload_id) else None
+        upload = self._description(upload_id) if RANDOM_NAME.fullmatch(upload_id) else None
         if upload is None or upload.path != path:
-            message = f"there is no such upload of {path}: it was aborted, or its task has ended; upload it again"
-            raise S3Error(HTTPStatus.NOT_FOUND, "NoSuchUpload", message)
+            raise no_upload(path)
         return upload
 
     def _complete(self, upload_id: str, upload: Upload, tags: Sequence[tuple[int, str]]) -> str:
         folder = self._folder / upload_id
         try:
-            if not (folder / _RESULT).exists():
+            if not (folder / RESULT).exists():
                 etag = self._send_rest(upload_id, upload, _listed_parts(folder, upload, tags))
-                write_durably(folder / _RESULT, etag.encode(), sync=False)
+                write_durably(folder / RESULT, etag.encode(), sync=False)
                 for part in folder.glob("[0-9]*"):
                     part.unlink(missing_ok=True)
-            return (folder / _RESULT).read_text()
+            return (folder / RESULT).read_text()
         finally:
             with self._lock:
                 del self._completing[upload_id]
@@ -203,7 +203,7 @@ class MultipartUploads:
     def _send(self, upload: Upload, parts: Iterator[Path], size: int) -> str:
         """Blocks until `parts` ends. `size` is 0 if it is not known yet."""
         first = next(parts)
-        chunk_size = max(_SMALLEST_CHUNK, min(first.stat().st_size, _BYTES_IN_FLIGHT), size // MAX_PARTS + 1)
+        chunk_size = max(SMALLEST_CHUNK, min(first.stat().st_size, _BYTES_IN_FLIGHT), size // MAX_PARTS + 1)
 
         async def chunks() -> AsyncIterator[bytes]:
             for part in itertools.chain([first], parts):
@@ -225,18 +225,33 @@ def put(store: Any, path: str, content: Any, **options: Any) -> str:
     return asyncio.run(put_async())
 
 
+def put_file(store: Any, path: str, file: IO[bytes], **options: Any) -> str:
+    """Like `put`, with a bound on the memory of all such calls together."""
+    with _FILE_SLOTS:
+        return put(store, path, file, max_concurrency=4, **options)
+
+
+def no_upload(path: str) -> S3Error:
+    message = f"there is no such upload of {path}: it was aborted, or its task has ended; upload it again"
+    return S3Error(HTTPStatus.NOT_FOUND, "NoSuchUpload", message)
+
+
+def no_part(upload: Upload, number: int, tag: str) -> S3Error:
+    message = f"the upload of {upload.path} has no part {number} with the ETag {tag!r}; upload it again"
+    return S3Error(HTTPStatus.BAD_REQUEST, "InvalidPart", message)
+
+
 def _listed_parts(folder: Path, upload: Upload, tags: Sequence[tuple[int, str]]) -> list[Path]:
     parts = []
     for number, tag in tags:
         part = folder / f"{number}-{tag}"
-        if not (_RANDOM_NAME.fullmatch(tag) and part.exists()):
-            message = f"the upload of {upload.path} has no part {number} with the ETag {tag!r}; upload it again"
-            raise S3Error(HTTPStatus.BAD_REQUEST, "InvalidPart", message)
+        if not (RANDOM_NAME.fullmatch(tag) and part.exists()):
+            raise no_part(upload, number, tag)
         parts.append(part)
     return parts
 
 
-def _in_thread(work: Callable[[], str]) -> Future[str]:
+def in_thread(work: Callable[[], str]) -> Future[str]:
     """Not an executor's thread, for which the process would wait at its exit."""
     result: Future[str] = Future()
 

@@ -25,8 +25,9 @@ from wingbeat.storage.proxy.documents import Fields, S3Error, document, invalid,
 from wingbeat.storage.proxy.exchange import Exchange
 from wingbeat.storage.proxy.keys import AccessKeys
 from wingbeat.storage.proxy.listing import list_objects
-from wingbeat.storage.proxy.multipart import MAX_PARTS, MultipartUploads, Upload, put
+from wingbeat.storage.proxy.multipart import MAX_PARTS, MultipartUploads, Upload, put, put_file
 from wingbeat.storage.proxy.signature import authenticate
+from wingbeat.storage.proxy.staged import StagedUploads
 from wingbeat.storage.transfer import Interrupted
 
 _IN_MEMORY = 1 << 20
@@ -42,13 +43,14 @@ _STORE_ERRORS = (exceptions.BaseError, OSError, ValueError, NotImplementedError,
 
 
 class BucketProxy:
-    """Serves `storage` to S3 clients. Unfinished uploads are kept below `incoming`."""
+    """Serves `storage` to S3 clients. Unfinished uploads are kept below `incoming`, or in the bucket if the server is
+    `replicated`."""
 
-    def __init__(self, storage: ObjectStorage, keys: AccessKeys, incoming: Path) -> None:
+    def __init__(self, storage: ObjectStorage, keys: AccessKeys, incoming: Path, *, replicated: bool = False) -> None:
         self.storage = storage
         self.keys = keys
         self.incoming = incoming
-        self.uploads = MultipartUploads(storage.store, incoming / "parts")
+        self.uploads = (StagedUploads if replicated else MultipartUploads)(storage.store, incoming / "parts")
         self.bucket, self.root = proxy_location(storage.base_uri)
 
     def serve(self, handler: BaseHTTPRequestHandler) -> None:
@@ -69,7 +71,7 @@ class BucketProxy:
 
     def keep_sweeping(self) -> None:
         while True:
-            with contextlib.suppress(StorageUnavailable):
+            with contextlib.suppress(*_STORE_ERRORS):
                 self.uploads.sweep(lambda key_id: self.keys.find(key_id) is not None)
             time.sleep(_SWEEP_SECONDS)
 
@@ -181,8 +183,11 @@ class _Request:
         with tempfile.SpooledTemporaryFile(_IN_MEMORY, dir=str(self._proxy.incoming)) as file:
             size = exchange.save_body(file)
             file.seek(0)
-            content = file.read() if size <= _IN_MEMORY else file
-            etag = put(self._store, path, content, attributes=self._attributes(), mode=mode)
+            options = {"attributes": self._attributes(), "mode": mode}
+            if size <= _IN_MEMORY:
+                etag = put(self._store, path, file.read(), **options)
+            else:
+                etag = put_file(self._store, path, file, **options)
         exchange.respond(HTTPStatus.OK, headers={"ETag": etag})
 
     def _put_mode(self) -> Any:
@@ -284,7 +289,9 @@ class _Request:
             fields = [("Bucket", exchange.bucket), ("Key", exchange.key), ("ETag", result.result())]
             return document("CompleteMultipartUploadResult", fields)
 
-        if concurrent.futures.wait([result], _KEEP_ALIVE_SECONDS).done:
+        # obstore waits in silence, and repeats the request after a restart only if no response has begun.
+        is_patient = exchange.headers.get("User-Agent", "").startswith("object_store/")
+        if concurrent.futures.wait([result], None if is_patient else _KEEP_ALIVE_SECONDS).done:
             exchange.respond(HTTPStatus.OK, outcome())
             return
         # As S3 does: spaces until the outcome is known, which may then be an error.

@@ -65,7 +65,8 @@ def _pod_settings() -> Expr:
 
 _PODS = let("pods", _pod_settings())
 _SETTINGS = let("settings", choose(value("settings"), call("toRawJson", value("settings"))))
-_PROJECTS = let("projectsFile", choose(PROJECTS, call("toRawJson", value("projects"))))
+_ENABLED = call("merge", call("dict", "enabled", True), value("projects") | call("dict"))
+_PROJECTS = let("projectsFile", choose(PROJECTS, call("toRawJson", _ENABLED)))
 _FILES = _PODS | _SETTINGS | _PROJECTS
 _CERTIFICATE = let("certificate", AUTH & ~INGRESS & value("tlsSecret"))
 _FLYTE = value("flyte.configMap")
@@ -110,6 +111,8 @@ def _built_in_variables() -> list[Any]:
         "APPS_TLS_SECRET": value("appsTlsSecret"),
         "REGISTRY": value("registry"),
         "REGISTRY_SECRET": value("registrySecret"),
+        "STORAGE_SECRET": PROJECTS & value("storageSecret"),
+        "TASK_DATA_ENDPOINT": choose(PROJECTS, text(f"http://wingbeat.%s:{DATA_PORT}", NAMESPACE)),
         "BUILD_NAMESPACE": value("registry") & value("builds.existingNamespace"),
     }
     database = {"name": value("databaseSecret") | DATABASE_SECRET, "key": "url", "optional": ~value("databaseSecret")}

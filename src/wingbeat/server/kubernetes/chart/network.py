@@ -6,6 +6,7 @@ from typing import Any
 
 from wingbeat.server.kubernetes.chart.common import (
     APPS_SERVICE,
+    BUILD_NAMESPACE,
     DATA_PORT,
     GATEWAY,
     GATEWAY_PORT,
@@ -81,6 +82,7 @@ def _policy() -> Json:
         {"ports": [{"port": value("webhookPort")}]},  # No portable selector matches the API server.
         {"ports": [{"port": HEALTH_PORT}], "from": optional("networkPolicy.monitoring")},
         When(SERVE, {"ports": api, "from": [{"podSelector": {}}, When(PROJECTS, _PROJECTS)]}),
+        When(PROJECTS & value("registry"), {"ports": [{"port": DATA_PORT}], "from": [_namespace(BUILD_NAMESPACE)]}),
         When(SERVE & (clients.condition | INGRESS | _EXTERNAL), {"ports": api, "from": clients}),
         # Kourier's namespace depends on its installer, and the port grants nothing without a credential.
         When(GATEWAY, {"ports": [{"port": GATEWAY_PORT}]}),

@@ -9,7 +9,18 @@ import msgspec
 
 from wingbeat.resources.crd import definition
 from wingbeat.server.kubernetes.chart.builds import builds
-from wingbeat.server.kubernetes.chart.common import AUTH, DISK, GATEWAY, INGRESS, KEEP, PROJECTS, REPLICAS, SERVE
+from wingbeat.server.kubernetes.chart.common import (
+    AUTH,
+    DISK,
+    GATEWAY,
+    INGRESS,
+    KEEP,
+    PROJECTS,
+    PROJECTS_BY_DEFAULT,
+    REPLICAS,
+    SERVE,
+    TASK_ACCOUNT,
+)
 from wingbeat.server.kubernetes.chart.deployment import deployment, free_settings
 from wingbeat.server.kubernetes.chart.monitoring import monitoring
 from wingbeat.server.kubernetes.chart.network import services, webhook
@@ -19,6 +30,22 @@ from wingbeat.server.kubernetes.chart.template import When, call, resolve, value
 from wingbeat.server.kubernetes.chart.values import Json, Values
 
 _FLYTE, _STORAGE = value("flyte.configMap"), value("storage")
+CHOOSE_NAMESPACES = (
+    "Set `projects.enabled` to true once the projects' namespaces get that too (docs/kubernetes/projects.md), or to "
+    "false to keep one namespace"
+)
+_POD_OBJECTS = (
+    *("default-env-from-secrets", "default-env-from-configmaps", "image-pull-secrets"),
+    *("default-service-account", "default-pod-template-name", "enable-host-networking-pod"),
+)
+_NAMESPACED = {
+    "a volume as `storage`": call("hasPrefix", "/", _STORAGE) | call("hasPrefix", "file:", _STORAGE),
+    "`taskServiceAccount`": TASK_ACCOUNT,
+    "`registrySecret`": value("registrySecret"),
+    "`settings.kueue`": call("hasKey", value("settings") | call("dict"), "kueue"),
+    **{f"`pods.{key}`": call("contains", key, call("toRawJson", value("pods"))) for key in _POD_OBJECTS},
+}
+"""Values on which tasks depend, and which by themselves hold only in Wingbeat's namespace."""
 REFUSED = (
     (~value("image"), "set `image` (--image)"),
     (~value("storage") & ~_FLYTE, "set `storage` (--storage), such as s3://bucket/prefix"),
@@ -48,7 +75,17 @@ REFUSED = (
     (value("registrySecret") & ~value("registry"), "`registrySecret` needs `registry`"),
     (value("registry") & ~value("builds.image"), "set `builds.image`, built from deploy/builder.Containerfile"),
     (PROJECTS & ~SERVE, "`projects` needs `mode: serve` (--serve)"),
-    (PROJECTS & value("appsUrl") & ~GATEWAY, "with `projects`, apps need the gateway: remove `appsGateway: false`"),
+    (
+        PROJECTS & value("appsUrl") & ~GATEWAY,
+        "with `projects`, apps need the gateway: remove `appsGateway: false`, or set `projects.enabled` to false",
+    ),
+    *(
+        (
+            PROJECTS_BY_DEFAULT & is_set,
+            f"tasks run in their projects' namespaces, which lack {what}. {CHOOSE_NAMESPACES}",
+        )
+        for what, is_set in _NAMESPACED.items()
+    ),
     (INGRESS & ~value("ingress.host"), "set `ingress.host`"),
     (value("tlsSecret") & ~AUTH & ~INGRESS, "`tlsSecret` needs `auth` or an Ingress"),
     (AUTH & call("hasPrefix", "http:", value("publicUrl")), "with `auth`, `publicUrl` must start with https://"),

@@ -101,7 +101,9 @@ class Project(_Section, frozen=True, omit_defaults=True):
 
 
 class Projects(_Section, frozen=True):
-    enabled: bool = False
+    enabled: Annotated[
+        bool | None, _doc("Default: as `auth`. False: one namespace, in which no runner can be limited to a project.")
+    ] = None
     create: Annotated[bool, _doc("False: you create the namespaces, and Wingbeat has rights only inside them.")] = True
     prefix: Annotated[Prefix, _doc("Of their names. Default: the release's namespace, with `-project-`.")] = ""
     labels: Strings = {}
@@ -126,7 +128,9 @@ class Values(_Section, frozen=True):
     image: Annotated[str, _doc("Required. Build it from deploy/Containerfile.")] = ""
     image_pull_secrets: list[Strings] = []
     storage: Annotated[str, _doc("For example s3://bucket/prefix. Required without flyte.configMap.")] = ""
-    storage_secret: Annotated[Name, _doc("A Secret whose variables give Wingbeat and tasks access to the bucket.")] = ""
+    storage_secret: Annotated[
+        Name, _doc("A Secret with the bucket's variables. Tasks get the one in their own namespace.")
+    ] = ""
     endpoint: Annotated[
         str, _doc("The internal URL, which task pods call. Default: our Service, or as in flyte.configMap.")
     ] = ""
@@ -161,7 +165,9 @@ class Values(_Section, frozen=True):
     network_policy: NetworkPolicy = NetworkPolicy()
     disruption_budget: Annotated[bool, _doc("With several replicas, evict only one at a time.")] = True
     service_account: ServiceAccount = ServiceAccount()
-    task_service_account: Annotated[TaskServiceAccount, _doc("The account of tasks and apps.")] = TaskServiceAccount()
+    task_service_account: Annotated[TaskServiceAccount, _doc("With one namespace: the account of tasks and apps.")] = (
+        TaskServiceAccount()
+    )
     monitoring: Monitoring = Monitoring()
     resources: Annotated[Json, _doc("The remaining values go into Wingbeat's own pods.")] = msgspec.field(
         default_factory=lambda: {"requests": {"cpu": "200m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}

@@ -5,25 +5,31 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import time
 from collections import defaultdict
 from collections.abc import Callable
+from urllib.parse import urlsplit
 
 import msgspec
 import structlog
 
 from wingbeat.database import Database, DatabaseUnavailable
+from wingbeat.execution import Contract
 from wingbeat.kubernetes import ApiError, Client, Gone, Resource, Unreachable
 from wingbeat.plugins.pod import PodSettings
+from wingbeat.plugins.pod.bucket_keys import PodKeys
 from wingbeat.plugins.pod.owner import NAMESPACES
+from wingbeat.plugins.pod.replicas import DEPLOYMENTS
 from wingbeat.sdk.text.commands import command_line
-from wingbeat.server.kubernetes.chart.common import LABEL_SERVER, TASKS
+from wingbeat.server.kubernetes.chart.common import BACK_END, LABEL_SERVER, TASKS
 from wingbeat.server.kubernetes.chart.rbac import RBAC, TEMPLATE_KINDS
 from wingbeat.server.kubernetes.chart.values import Json
 from wingbeat.server.kubernetes.finalizers import release_pods
 from wingbeat.server.kubernetes.projects.secrets import ProjectSecrets, read_secret
 from wingbeat.server.kubernetes.projects.template import Template, read_projects
 from wingbeat.settings.model import Settings, SettingsError
+from wingbeat.storage import access_variables
 
 log = structlog.get_logger("wingbeat.projects")
 
@@ -33,6 +39,10 @@ READY_SECONDS, PROBLEM_SECONDS = 60.0, 5.0
 """How long the result of a check is reused."""
 _ACCOUNTS = Resource("", "v1", "serviceaccounts")
 _KINDS = TEMPLATE_KINDS | {"Namespace": ("", "namespaces"), "RoleBinding": (RBAC, "rolebindings")}
+_IDENTITIES = frozenset(
+    ["eks.amazonaws.com/role-arn", "iam.gke.io/gcp-service-account", "azure.workload.identity/client-id"]
+)
+"""Annotations that give a service account an identity in a cloud."""
 _MALFORMED = ("failed to create typed patch", "failed to convert")
 """Server-side apply reports these mistakes with status 500."""
 
@@ -47,7 +57,7 @@ def load_template(settings: Settings) -> Template | None:
         template = Template(read_projects(settings.projects), settings.namespace, restricted=restricted)
     except ValueError as error:
         raise SettingsError(f"{settings.projects}: {error}") from None
-    if not template.config.enabled:
+    if template.config.enabled is False:
         return None
     if settings.apps_url and not settings.apps_gateway_port:
         raise SettingsError("with --projects, apps need the gateway to keep their URLs: set --apps-gateway-port")
@@ -69,6 +79,23 @@ class ProjectNamespaces:
         self._checked: dict[str, tuple[float, str]] = {}
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._applied: set[str] = set()
+        self.bucket_keys: PodKeys | None = None
+        """For projects without credentials of their own. None if every project needs those."""
+        self._storage_secret = ""
+        self._with_credentials: set[str] = set()
+
+    def use_bucket_proxy(self, settings: Settings, signing_key: bytes, port: int) -> PodKeys:
+        """Call it before the first check. `port` is the data port."""
+        host = urlsplit(settings.endpoint).netloc.removesuffix(f":{urlsplit(settings.endpoint).port}")
+        self._storage_secret = settings.storage_secret
+        self.bucket_keys = PodKeys(
+            Contract(settings.endpoint, signing_key=signing_key),
+            url=settings.task_data_endpoint or f"http://{host}:{port}",
+            storage=settings.storage_uri,
+            access=access_variables(settings.storage_uri, os.environ),
+            has_own_credentials=self._with_credentials.__contains__,
+        )
+        return self.bucket_keys
 
     def secrets(self, project: str) -> ProjectSecrets:
         return ProjectSecrets(self._client, self.server, self.name(project))
@@ -126,15 +153,11 @@ class ProjectNamespaces:
                 return problem
             if managed and self._leading() and project not in self._applied:
                 await self._apply_template(project)
-            await self._client.request("GET", _ACCOUNTS.path(name, TASKS))
+            account = json.loads(await self._client.request("GET", _ACCOUNTS.path(name, TASKS)))
             if self._leading() and project not in self._applied:
                 await self.secrets(project).refresh(self._template.config.shared_secrets)
-            for secret in self.pods.default_env_from_secrets:
-                if not await read_secret(self._client, name, secret):
-                    return (
-                        f"the Secret {secret} with the credentials of project {project} is missing; an administrator "
-                        f"creates it with: kubectl create secret generic {secret} -n {name} --from-env-file=FILE"
-                    )
+            if problem := await self._check_credentials(project, account):
+                return problem
             if self._leading():
                 self._applied.add(project)
         except ApiError as error:
@@ -146,6 +169,33 @@ class ProjectNamespaces:
             advice = "checks the chart's `projects` value" if managed else f"sets it up with: {by_hand}"
             return f"namespace {name} of project {project} is not set up ({error}); an administrator {advice}"
         return ""
+
+    async def _check_credentials(self, project: str, account: Json) -> str:
+        """Note whether the project has its own for the bucket, and name a Secret that its pods would miss."""
+        name = self.name(project)
+        has_own = not _IDENTITIES.isdisjoint(account["metadata"].get("annotations") or ())
+        for secret in self.pods.default_env_from_secrets:
+            exists = await read_secret(self._client, name, secret) is not None
+            if secret == self._storage_secret:
+                has_own |= exists
+            elif not exists:
+                return (
+                    f"the Secret {secret} with the credentials of project {project} is missing; an administrator "
+                    f"creates it with: kubectl create secret generic {secret} -n {name} --from-env-file=FILE"
+                )
+        if has_own:
+            self._with_credentials.add(project)
+        else:
+            self._with_credentials.discard(project)
+        return ""
+
+    async def _has_older_replicas(self) -> bool:
+        try:
+            deployment = json.loads(await self._client.request("GET", DEPLOYMENTS.path(self.server, BACK_END)))
+        except ApiError:
+            return False  # It runs outside the cluster.
+        status = deployment.get("status", {})
+        return bool(status.get("replicas", 0) > status.get("updatedReplicas", 0))
 
     async def _apply_template(self, project: str) -> None:
         """A mistake in the template does not stop a namespace that was set up before. Raises ApiError."""
@@ -180,6 +230,8 @@ class ProjectNamespaces:
             if error.status != 404:
                 raise
             self._applied.discard(project)
+            if await self._has_older_replicas():  # They may not serve projects, but would get their pods' requests.
+                return f"namespace {name} of project {project} is created once the rollout of Wingbeat has finished"
             return ""
         self.uids[project] = metadata["uid"]
         if "deletionTimestamp" in metadata:
