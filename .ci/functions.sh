@@ -14,6 +14,14 @@ isolated() {
 	unshare "${options[@]}" bash -c '. .ci/functions.sh && ip link set lo up && "$@"' isolated "$@"
 }
 
+# contained COMMAND...: runs it as `isolated` does, with its own processes and temporary folders too. It needs root.
+contained() {
+	local mounts='for each in /tmp /var/tmp /dev/shm; do mount -t tmpfs tmpfs $each; done
+		mkdir -p "$PWD" && mount --no-canonicalize --rbind . "$PWD"'
+	CONTAINED=1 TMPDIR=/tmp isolated unshare --pid --kill-child --mount-proc \
+		bash -c "$mounts"' && . .ci/functions.sh && "$@"; exit' contained "$@"
+}
+
 # unprivileged COMMAND...: runs it as `nobody` if this user is root.
 unprivileged() { python scripts/unprivileged.py bash -c '. .ci/functions.sh && "$@"' unprivileged "$@"; }
 

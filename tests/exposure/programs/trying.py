@@ -1,0 +1,63 @@
+"""Tries listeners and files, and says which ones it gets at. Standard library only, so that any user can run it."""
+
+import concurrent.futures
+import contextlib
+import itertools
+import json
+import os
+import socket
+import stat
+import sys
+
+SECONDS = 3
+
+
+def is_open(address):
+    """Whether a connection is accepted, and not dropped before it has said a word."""
+    family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET6 if ":" in address[0] else socket.AF_INET
+    with socket.socket(family) as connection:
+        connection.settimeout(SECONDS)
+        try:
+            connection.connect(address if isinstance(address, str) else tuple(address))
+        except OSError:
+            return False
+        try:
+            return bool(connection.recv(1))
+        except TimeoutError:
+            return True
+        except OSError:
+            return False
+
+
+def status(host, port, path):
+    """Of a request that claims to be the admin's; 0 if there is no answer."""
+    with contextlib.suppress(OSError, IndexError, ValueError), socket.create_connection((host, port), SECONDS) as to:
+        to.settimeout(30)
+        to.sendall(f"GET {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nX-Flyte-User: admin\r\n\r\n".encode())
+        return int(to.recv(100).split()[1])
+    return 0
+
+
+def access(path, identity):
+    """`r` and `w`, for that very file. A sandbox has other files at some of the same paths."""
+    try:
+        found = os.lstat(path)
+    except OSError:
+        return ""
+    if [found.st_dev, found.st_ino] != identity or stat.S_ISLNK(found.st_mode):
+        return ""
+    if stat.S_ISSOCK(found.st_mode):
+        return "rw" if is_open(path) else ""
+    return "r" * os.access(path, os.R_OK) + "w" * os.access(path, os.W_OK)
+
+
+def try_all(targets):
+    with concurrent.futures.ThreadPoolExecutor(64) as pool:
+        opened = list(itertools.compress(targets["listeners"], pool.map(is_open, targets["listeners"])))
+        statuses = list(pool.map(lambda request: status(*request), targets["requests"]))
+    files = {path: access(path, identity) for path, identity in targets["files"].items()}
+    return {"listeners": opened, "statuses": statuses, "files": {path: how for path, how in files.items() if how}}
+
+
+if __name__ == "__main__":
+    json.dump(try_all(json.load(sys.stdin)), sys.stdout)
