@@ -1,6 +1,7 @@
 """What only a cluster can do to a task. Runs with `CONFORMANCE_ON=kubernetes` alone; see cluster.py."""
 
 import json
+import re
 
 import pytest
 from cluster import NAMESPACE
@@ -42,6 +43,17 @@ def test_tasks_of_a_node_that_lost_its_power_start_again_when_it_is_back(server,
 
 
 @pytest.mark.submits("hello", "main", "--n", "50", options=("--name", "fifty"))
+@pytest.mark.parametrize("task", ["burst", "evenly", "burst_in_a_worker"])
+def test_a_log_that_the_kubelet_rotates_is_complete(server, task):
+    rotated, run = {*server.node.folder.glob("log/pods/*/*/0.log.*")}, task.replace("_", "-")
+    command = ("wingbeat", "run", "--config", server.data / "flyte.yaml", "--name", run)
+    live = server.run(*command, "chatty.py", task, timeout=600).text
+    assert {*server.node.folder.glob("log/pods/*/*/0.log.*")} - rotated
+    for log in (server.logs(run), live):
+        assert [int(each) for each in re.findall(r"line (\d{6}) x", log)] == list(range(12_000))
+        assert "the end" in log and "missing" not in log
+
+
 def test_fifty_children_run_side_by_side(outcome):
     assert outcome.outputs == [sum(n * n for n in range(50))]
     assert len(outcome.named("square")) == 50

@@ -29,6 +29,7 @@ async def log_door(client: Client, node: Node, name: str, folder: Path) -> Async
         log.requests.append(dict(asked))
         lines = log.lines
         at = max(0, len(lines) - int(asked["tailLines"])) if "tailLines" in asked else 0
+        at = max(at, log.rotated)
         response = web.StreamResponse()
         await response.prepare(request)
         while True:

@@ -37,6 +37,11 @@ class Log:
         self.ended = False
         self.requests: list[dict[str, str]] = []
         self.news = asyncio.Condition()
+        self.rotated = 0
+        """So many lines are in files that a new request does not get."""
+
+    def rotate(self) -> None:
+        self.rotated = len(self.lines)
 
     async def fill(self, stream: asyncio.StreamReader) -> None:
         async for line in stream:

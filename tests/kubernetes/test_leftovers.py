@@ -78,10 +78,14 @@ async def test_a_finished_pod_stays_where_no_quota_counts_it(cluster):
 
 
 async def test_the_only_copy_of_a_log_goes_when_the_quota_has_refused_a_pod(cluster, monkeypatch):
-    async def down(*args, **options):
-        raise StorageUnavailable("down")
+    put = cluster.storage.put
 
-    monkeypatch.setattr(cluster.logs, "put_launch", down)
+    async def down(uri, data):
+        if "/logs/" in uri:
+            raise StorageUnavailable("down")
+        await put(uri, data)
+
+    monkeypatch.setattr(cluster.storage, "put", down)
     await limit(cluster, {"count/pods": "1"}, {"count/pods": "0"})
     await succeeds(cluster, "a0")
     await cluster.leftovers.reconcile()

@@ -10,13 +10,14 @@ import pytest
 from wingbeat.concurrency.supervisor import cancel
 from wingbeat.database import remove_record
 from wingbeat.kubernetes.client import MERGE
-from wingbeat.logs import PageRequest
-from wingbeat.logs.archive import JobLogs
-from wingbeat.logs.rotation import ROTATED
+from wingbeat.logs import PageRequest, saving
+from wingbeat.logs.archive import DROPPED, JobLogs
+from wingbeat.logs.launches import END_MISSING
+from wingbeat.logs.rotation import GAP, ROTATED
 from wingbeat.plugins.operators import RAY
 from wingbeat.plugins.pod import PodSettings, nodes
 from wingbeat.resources import ActionPhase
-from wingbeat.server.kubernetes import log_archive
+from wingbeat.server.kubernetes import log_saver, podlogs
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PODS, PodLogs
 from wingbeat.storage import StorageUnavailable
@@ -43,6 +44,10 @@ class Archiving(World):
         self.archive = LogArchive(self.plugin.cluster, self.logs, self.database)
         self.archive.attach()
 
+    async def stop(self):
+        await super().stop()
+        await self.archive.close()
+
     async def prints(self, name, *lines, last=False):
         if name not in self.kubelet.logs:
             await self.pod(name)
@@ -50,7 +55,7 @@ class Archiving(World):
             await self.client.request("POST", PODS.path(self.namespace, name, "binding"), body=body)
         log = self.kubelet.logs.setdefault(name, Log())
         async with log.news:
-            log.lines += [f"2026-01-01T00:00:00.{next(_ticks):09}Z {line}\n" for line in lines]
+            log.lines += [f"2026-01-01T00:00:00.{next(_ticks):06}000Z {line}\n" for line in lines]
             log.ended = last
             log.news.notify_all()
 
@@ -109,14 +114,14 @@ async def cluster(client, namespace, tmp_path, kind, unused_tcp_port):
         await it.start()
         yield it
         await it.stop()
-        await it.archive.close()
 
 
 @pytest.mark.parametrize("kind", [World, InDatabase])
-async def test_a_log_is_read_once_when_its_pod_ends_and_outlives_its_node(cluster):
+async def test_a_log_outlives_its_node(cluster):
     name = await cluster.running("ü <b>", "")
     log = cluster.kubelet.logs[name]
     log.lines.append("2026-01-01T00:00:01.000000000Z no newline")
+    await cluster.prints(name, last=True)
     await cluster.writes_outputs(name)
     await cluster.ends(name)
     await cluster.archived("ü <b>", "", "no newline")
@@ -125,7 +130,6 @@ async def test_a_log_is_read_once_when_its_pod_ends_and_outlives_its_node(cluste
     await cluster.store.delete(ROOT)
     await cluster.deleted(name)
     assert await cluster.log() == ["ü <b>", "", "no newline"]
-    assert len(log.requests) == 1
 
 
 @pytest.mark.parametrize("rotated", [False, True])
@@ -175,16 +179,17 @@ async def test_every_launch_is_kept_in_order_and_followed(cluster):
     assert await following == whole
 
 
-async def test_a_log_that_goes_with_its_node_says_so(cluster, monkeypatch):
+async def test_a_log_whose_node_is_lost_keeps_what_was_read_and_says_so(cluster, monkeypatch):
     monkeypatch.setattr(nodes, "MARGIN", 0.0)
     name = await cluster.running("lost")
     await cluster.phase(ActionPhase.RUNNING)
+    await cluster.until(lambda: asyncio.sleep(0, cluster.kubelet.logs[name].requests), "its log is followed")
     closed = {"status": {"daemonEndpoints": {"kubeletEndpoint": {"Port": cluster.closed_port}}}}
     await cluster.client.request("PATCH", f"/api/v1/nodes/{cluster.namespace}/status", body=closed, content_type=MERGE)
     (line,) = [line async for line in cluster.source.read(ROOT, 1, follow=False)]
     assert line.originator == "system" and line.text.startswith(f"the log of pod {name} is unavailable: ")
     await evict(cluster, name)
-    await cluster.archived(f"the log of pod {name} is unavailable: its node is unreachable")
+    await cluster.archived("lost", f"the log of pod {name} is unavailable: its node is unreachable")
 
 
 async def test_a_log_without_a_pod_or_an_archive_says_so(cluster):
@@ -201,7 +206,7 @@ async def test_the_last_page_does_not_download_the_whole_log(cluster):
     name = await cluster.running(*map(str, range(1000)))
     entries, more = await cluster.source.open(ROOT, 1).page(PageRequest(2))
     assert ([line.text for _, line in entries], more) == (["998", "999"], True)
-    assert [request["tailLines"] for request in cluster.kubelet.logs[name].requests] == ["202"]
+    assert [each.get("tailLines") for each in cluster.kubelet.logs[name].requests if "follow" not in each] == ["202"]
 
 
 async def test_a_successful_pod_whose_sidecar_goes_on_is_deleted_once_its_log_is_archived(cluster):
@@ -234,10 +239,82 @@ async def test_an_abort_keeps_what_is_printed_in_the_grace_period_too(cluster):
     assert await cluster.log() == ["working", "terminating"]
 
 
-async def test_a_timeout_keeps_the_end_of_a_long_log(cluster, monkeypatch):
-    monkeypatch.setattr(log_archive, "MAX_BYTES", 70)
-    await cluster.deleted(await cluster.running("x" * 100, "one", "two", timeout=1))
-    assert await cluster.log() == ["[132 bytes were dropped: the archive keeps the last 70]", "one", "two"]
+async def test_a_log_past_the_limit_keeps_its_start_and_its_end(cluster, monkeypatch):
+    monkeypatch.setattr(saving, "PART_BYTES", 30)
+    monkeypatch.setattr(saving, "MAX_BYTES", 110)
+    await cluster.deleted(await cluster.running(*"abcdef", timeout=1))
+    assert await cluster.log() == ["a", DROPPED, "e", "f"]
+
+
+@pytest.fixture
+def small_parts(monkeypatch):
+    monkeypatch.setattr(saving, "PART_BYTES", 400)
+    monkeypatch.setattr(log_saver, "STORE_SECONDS", 0.05)
+
+
+def numbered(start, end):
+    return [f"line {number}" for number in range(start, end)]
+
+
+async def test_rotated_lines_are_kept_for_every_reader(cluster, small_parts):
+    async def follow():
+        return [line.text async for line in cluster.source.read(ROOT, 1, follow=True)]
+
+    name = await cluster.running(*numbered(0, 95))
+    await cluster.archived(*numbered(0, 95))
+    cluster.kubelet.logs[name].rotate()
+    following = asyncio.create_task(follow())
+    await cluster.prints(name, *numbered(95, 100))
+    await cluster.archived(*numbered(0, 100))
+    assert await cluster.log() == numbered(0, 100)
+    entries, more = await cluster.source.open(ROOT, 1).page(PageRequest(3, search="line 1"))
+    assert ([line.text for _, line in entries], more) == (numbered(17, 20), True)
+    await cluster.prints(name, "the end", last=True)
+    cluster.kubelet.logs[name].rotate()
+    await cluster.writes_outputs(name)
+    await cluster.ends(name)
+    assert await cluster.log() == await following == [*numbered(0, 100), "the end"]
+
+
+@pytest.mark.parametrize("rotated", [False, True])
+async def test_a_later_leader_goes_on_and_marks_a_gap(cluster, small_parts, rotated):
+    name = await cluster.running(*numbered(0, 25))
+    await cluster.archived(*numbered(0, 25))
+    await cluster.stop()
+    await cluster.prints(name, *numbered(25, 30))
+    if rotated:
+        cluster.kubelet.logs[name].rotate()
+    await cluster.prints(name, *numbered(30, 35), last=True)
+    cluster.new_engine()
+    await cluster.start()
+    await cluster.writes_outputs(name)
+    await cluster.ends(name)
+    await cluster.archived(*numbered(0, 25), *([GAP] if rotated else numbered(25, 30)), *numbered(30, 35))
+
+
+async def test_a_log_that_cannot_be_followed_is_polled_and_marks_a_gap(cluster, small_parts, monkeypatch):
+    for name, value in {"MAX_STREAMS_PER_NODE": 0, "POLL_SECONDS": 0.1, "RESUME_SECONDS": 0.05}.items():
+        monkeypatch.setattr(log_saver, name, value)
+    name = await cluster.running(*numbered(0, 25))
+    await cluster.archived(*numbered(0, 25))
+    await cluster.prints(name, *numbered(25, 30))
+    await cluster.archived(*numbered(0, 30))
+    cluster.kubelet.logs[name].rotate()
+    await cluster.prints(name, "later")
+    await cluster.archived(*numbered(0, 30), GAP, "later")
+    assert not any("follow" in request for request in cluster.kubelet.logs[name].requests)
+
+
+async def test_an_archive_that_lacks_its_end_is_continued_from_the_pod_or_says_so(cluster, small_parts, monkeypatch):
+    monkeypatch.setattr(podlogs, "SETTLE_SECONDS", 0.1)
+    name = await cluster.running(*numbered(0, 25))
+    await cluster.archived(*numbered(0, 25))
+    await cluster.stop()
+    await cluster.prints(name, "the end", last=True)
+    await cluster.ends(name)
+    assert await cluster.log() == [*numbered(0, 25), "the end"]
+    del cluster.kubelet.logs[name]
+    assert await cluster.log() == [*numbered(0, 25), END_MISSING]
 
 
 @pytest.mark.parametrize("hangs", [False, True])
@@ -250,10 +327,10 @@ async def test_a_broken_store_does_not_block_an_abort_and_gets_the_log_later(clu
             raise StorageUnavailable("down")
         await put(uri, data)
 
-    monkeypatch.setattr(log_archive, "SECONDS_WHILE_FAILING", 0.3)
-    monkeypatch.setattr(log_archive, "BACKOFF", [0.1] * 1000)
+    monkeypatch.setattr(log_saver, "SECONDS_WHILE_FAILING", 0.3)
+    monkeypatch.setattr(log_saver, "BACKOFF", [0.1] * 1000)
     monkeypatch.setattr(cluster.storage, "put", unreliable)
-    cluster.archive._failing_until = math.inf
+    cluster.archive._limits.failing_until = math.inf
     name = await cluster.running("working")
     await cluster.prints(name, last=True)
     await cluster.abort()
@@ -281,7 +358,7 @@ async def test_all_pods_of_an_operators_job_are_archived(operator_resources, clu
 
 @pytest.mark.parametrize("kind", [Shared])
 async def test_a_shared_pod_is_split_by_action_without_pruned_ones(cluster, monkeypatch):
-    monkeypatch.setattr(log_archive, "SHARED_SECONDS", 3600)
+    monkeypatch.setattr(log_saver, "STORE_SECONDS", 3600)
     await cluster.storage.put(cluster.storage.join("in", "inputs.pb"), b"")
     node = asyncio.create_task(cluster.kubelet.run())
     try:
@@ -306,7 +383,7 @@ async def test_a_shared_pod_is_split_by_action_without_pruned_ones(cluster, monk
 
 @pytest.mark.parametrize("kind", [Shared])
 async def test_an_action_in_a_shared_pod_is_archived_while_the_pod_goes_on(cluster, monkeypatch):
-    monkeypatch.setattr(log_archive, "SHARED_SECONDS", 0.05)
+    monkeypatch.setattr(log_saver, "STORE_SECONDS", 0.05)
     await cluster.storage.put(cluster.storage.join("in", "inputs.pb"), b"")
     node = asyncio.create_task(cluster.kubelet.run())
     try:
@@ -320,6 +397,6 @@ async def test_an_action_in_a_shared_pod_is_archived_while_the_pod_goes_on(clust
             await cluster.until(lambda id=id: cluster.logs.available(id, 1), "its log is archived")
             assert sum("attempt 1 started" in line for line in await cluster.log(id)) == 1
         (log,) = cluster.kubelet.logs.values()
-        assert not log.ended and "sinceTime" in log.requests[-1]
+        assert not log.ended and len(log.requests) == 1
     finally:
         await cancel(node)

@@ -6,6 +6,7 @@ from importlib.resources import files
 import pytest
 
 from wingbeat.logs import rotation
+from wingbeat.logs.archive import parse_line
 from wingbeat.logs.rotation import PROBABLY_ROTATED, ROTATED, with_rotation_note
 
 STARTED = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
@@ -37,3 +38,7 @@ def test_the_sdk_prints_both_lines_at_its_default_level():
     source = (files("flyte") / "_bin" / "runtime.py").read_bytes()
     for line in (rotation.SDK_START, rotation.SDK_END):
         assert b'logger.warning(f"' + line in source
+
+
+def test_a_time_with_the_nodes_offset_is_read_as_that_instant():
+    assert parse_line(b"2026-01-01T08:00:00.000001999+08:00 text") == parse_line(b"2026-01-01T00:00:00.000001000Z text")

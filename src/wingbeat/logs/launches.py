@@ -9,10 +9,11 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
-from wingbeat.logs.base import Cursor, Lines, Log, LogLine, LogUnavailable, last
+from wingbeat.logs.base import EPOCH, Cursor, Lines, Log, LogLine, LogUnavailable, last
 
 POLL_SECONDS = 0.5
 """Between two searches for the next launch."""
+END_MISSING = "[the end of this log may be missing: it was not archived before the pod went]"
 
 
 class Launch(NamedTuple):
@@ -26,6 +27,8 @@ class Launch(NamedTuple):
     ended: bool = True
     container: str = ""
     """Of a live log. It changes when the task starts after a slow init container."""
+    complete: bool = True
+    """False for an archived log whose end has not been stored."""
 
 
 class LaunchesLog(Log):
@@ -73,6 +76,26 @@ class LaunchesLog(Log):
                 async for line in readers[live[-1].pod, live[-1].started].follow(live[-1]):
                     yield line
             await asyncio.sleep(POLL_SECONDS)
+
+
+class ContinuedLog(Log):
+    """An archived log that lacks its end, and then the later lines of the ended pod if that is still there."""
+
+    def __init__(self, archived: Log, pod: Log | None = None) -> None:
+        self._archived, self._pod = archived, pod
+
+    async def read(self, *, tail: int | None = None, since: dt.datetime | None = None) -> Lines:
+        latest = since or EPOCH
+        async for line in self._archived.read(tail=tail, since=since):
+            latest = max(latest, line.timestamp)
+            yield line
+        if self._pod is not None:
+            with contextlib.suppress(LogUnavailable):
+                async for line in self._pod.read(since=latest):
+                    if line.timestamp > latest:
+                        yield line
+                return
+        yield LogLine(latest, "system", END_MISSING)
 
 
 class _Reader:

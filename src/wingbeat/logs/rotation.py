@@ -12,6 +12,7 @@ SDK_START, SDK_END = b"Flyte runtime started for action", b"Flyte runtime comple
 LATE = dt.timedelta(seconds=30)
 ROTATED = "[the start of this log is missing: the kubelet has rotated it]"
 PROBABLY_ROTATED = "[the container started well before the next line: the kubelet may have rotated earlier lines]"
+GAP = "[lines may be missing here: the kubelet rotated the log while the server could not read it]"
 
 
 def with_rotation_note(data: bytes, started: dt.datetime | None) -> bytes:

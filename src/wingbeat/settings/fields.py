@@ -390,7 +390,7 @@ class KubernetesFields:
     context: str = Field("", description="Kubeconfig context to use.")
     pods: Path | None = Field(None, description="YAML file with pod settings.")
     webhook_port: Port = Field(0, description="Port of the webhook that injects secrets into pods. 0: disabled.")
-    archive_logs: bool = Field(True, description="Copy each pod's log to the storage when it ends.")
+    archive_logs: bool = Field(True, description="Save each pod's log in the storage.")
     lease: bool = Field(True, description="Use leader election, so that extra replicas stand by.")
     pending_pods: int = Field(
         100, ge=0, description="Unscheduled pods per task; its further actions wait without a pod. 0: unlimited."

@@ -6,7 +6,7 @@
 2. If the task has secrets, the API server calls `server/kubernetes/webhook.py`, which adds references to them.
 3. `watch.py` requeues the action when its pod changes, and `classify.py` derives its phase.
 4. When the pod ends, `ending.py` reports the cause, and the attempt contract reads the result from the bucket.
-   `server/kubernetes/log_archive.py` saves the log there. `masking.py` masks secrets in both.
+   `server/kubernetes/log_archive.py` has saved the log there. `masking.py` masks secrets in both.
 5. Once the outcome is stored, the plugin removes the pod's finalizer.
 
 A terminating pod can still save a checkpoint, so a relaunch looks for the newest one again once that pod has ended.

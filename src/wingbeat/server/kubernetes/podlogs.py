@@ -16,7 +16,7 @@ from wingbeat.logs import AttemptLogs, Log, LogUnavailable
 from wingbeat.logs.archive import JobLogs, format_line
 from wingbeat.logs.base import EPOCH, FindMasks, LogLine
 from wingbeat.logs.folder import attempt_ended
-from wingbeat.logs.launches import Launch, LaunchesLog
+from wingbeat.logs.launches import ContinuedLog, Launch, LaunchesLog
 from wingbeat.logs.pods import PODS as PODS
 from wingbeat.logs.pods import ContainerLog
 from wingbeat.logs.shared import SharedLog, log_number
@@ -32,6 +32,8 @@ from wingbeat.storage import StorageUnavailable
 
 LIST_SECONDS = 5.0
 """After this, a log is served from the pods or the archive alone."""
+SETTLE_SECONDS = 3.0
+"""How long a reader waits for the end of a log that the leader is about to store."""
 CLOCK_SKEW = dt.timedelta(minutes=5)
 
 
@@ -80,6 +82,12 @@ class PodLogs(AttemptLogs):
         (pods, api_problem), (launches, storage_problem) = await asyncio.gather(
             self._pods(id, attempt, last.name if last else ""), self._archived(id, attempt)
         )
+        growing = {pod.metadata.name for pod in pods if not pod.ended(started_container(pod))}
+        launches = await self._settled(id, attempt, launches, growing)
+        present = {pod.metadata.name for pod in pods}
+        for at, launch in enumerate(launches):
+            if not (launch.complete or launch.pod in present or api_problem):
+                launches[at] = launch._replace(copies=[ContinuedLog(launch.copies[0])])
         for pod in pods:
             if pending or started_container(pod) or _held_up_by_init(pod):
                 self._add(launches, pod, id, attempt, record)
@@ -92,6 +100,14 @@ class PodLogs(AttemptLogs):
             gone = "the pod was deleted, and the storage has no copy"
             launches.append(Launch(last.created_at or since, last.name, (), api_problem or gone))
             launches.sort(key=lambda launch: launch.started)
+        return launches
+
+    async def _settled(self, id: ActionId, attempt: int, launches: list[Launch], growing: set[str]) -> list[Launch]:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(SETTLE_SECONDS):
+                while not all(each.complete or each.pod in growing for each in launches):
+                    await asyncio.sleep(0.1)
+                    launches = (await self._archived(id, attempt))[0] or launches
         return launches
 
     def _add(self, launches: list[Launch], pod: Pod, id: ActionId, attempt: int, record: AttemptRecord | None) -> None:
@@ -107,9 +123,9 @@ class PodLogs(AttemptLogs):
         copies = [live]
         for archived in [each for each in launches if each.pod == name and (shared or each.started == started)][-1:]:
             launches.remove(archived)
-            # The archive of a terminating pod lacks what it is still printing.
-            final = pod.metadata.deletion_timestamp is None and (ended or shared)
-            copies = [*archived.copies, live] if final else [live, *archived.copies]
+            # The archive comes first, because the kubelet may have rotated the log.
+            (stored,) = archived.copies
+            copies = [ContinuedLog(stored, live) if ended and not archived.complete else stored, live]
         launches.append(Launch(started, name, copies, ended=ended, container=logged_container(pod)))
 
     async def _archived(self, id: ActionId, attempt: int) -> tuple[list[Launch], str]:
