@@ -40,7 +40,7 @@ def listeners():
                 if f"socket:[{inode}]" in sockets:
                     hosts = _addresses(process.pid) if host in ("0.0.0.0", "::") else [host]
                     reachable = [each for each in hosts if is_here or not each.startswith(("127.", "::1"))]
-                    found |= {(each, port): " ".join(process.cmdline())[:200] for each in reachable}
+                    found |= {(each, port): " ".join(process.cmdline()) for each in reachable}
     for line in Path("/proc/net/unix").read_text().splitlines():
         _, _, _, flags, _, _, _, *name = line.split()
         if flags == "00010000" and name and name[0].startswith("@"):

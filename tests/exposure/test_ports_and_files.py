@@ -30,6 +30,12 @@ PASSWORD = "correct-horse-battery"
 STRANGER = ("setpriv", "--reuid=61002", "--regid=61002", "--clear-groups")
 APP = "/_app/hr/development/notes/"
 ROOT = Path("/tmp/installation")
+NOT_OURS = re.compile(rf"{ROOT}(/home(/\.flyte(/local-cache(/cache\.db)?)?)?)?|/tmp/hsperfdata_root")
+"""The test's folders, the SDK's cache of uploads on the client, and the JVM's folder of private files."""
+
+
+def assert_none(found):
+    assert not (lines := "\n".join(found)), lines
 
 
 class Installation(Server):
@@ -128,16 +134,15 @@ def test_the_inventory_has_the_ports_of_everything_that_runs(installation):
 
 def test_another_user_reaches_only_the_documented_ports_and_gets_nothing_there(installation):
     tried = installation.tried_by(*STRANGER)
-    assert installation.undocumented(tried) == {}
+    assert_none(f"{each} {command[:150]}" for each, command in installation.undocumented(tried).items())
     console = [each for each in installation.served(tried) if each[1:] == (installation.port, "/")]
     assert installation.served(tried) == ([] if installation.setup == "plain" else console)  # Its login page.
     assert tried["listeners"], "not even the ingress answers"
 
 
 def test_another_user_can_use_no_file(installation):
-    made_by_the_test = (str(ROOT), str(installation.home))
     tried = installation.tried_by(*STRANGER)["files"]
-    assert {path: how for path, how in tried.items() if path not in made_by_the_test} == {}
+    assert_none(f"{how} {path}" for path, how in tried.items() if not NOT_OURS.fullmatch(path))
 
 
 def test_no_command_line_has_a_credential(installation):
@@ -147,6 +152,6 @@ def test_no_command_line_has_a_credential(installation):
 @pytest.mark.parametrize("installation", SETUPS[1:], indirect=True)
 def test_another_projects_sandbox_reaches_only_the_documented_ports_and_its_own_files(installation):
     tried = installation.tried_by_neighbour()
-    assert installation.undocumented(tried) == {}
+    assert_none(f"{each} {command[:150]}" for each, command in installation.undocumented(tried).items())
     assert [each for each in installation.served(tried) if each[1:] != (installation.port, "/")] == []
-    assert {path: how for path, how in tried["files"].items() if not re.search(r"/shop\b", path)} == {}
+    assert_none(f"{how} {path}" for path, how in tried["files"].items() if not re.search(r"/shop\b", path))

@@ -37,7 +37,13 @@ async def masked_report(
     has_ended = transition.phase is PluginPhase.SUCCESS or transition.error is not None
     mask = await declare_secrets(secrets, context, reread=has_ended)
     if transition.error is not None:
-        mask = await secrets.of(context.id.run_id)
-        if mask and storage is not None:
-            await mask_error_file(storage, context.paths.error, mask.text)
+        mask = await mask_stored_error(secrets, storage, context)
     return masked(transition, mask.text) if mask else transition
+
+
+async def mask_stored_error(secrets: RunSecrets, storage: Storage | None, context: TaskExecutionContext) -> Mask:
+    """Remove the run's secrets from the attempt's error file, if it has one. Raises StorageUnavailable."""
+    mask = await secrets.of(context.id.run_id)
+    if mask and storage is not None:
+        await mask_error_file(storage, context.paths.error, mask.text)
+    return mask

@@ -18,7 +18,7 @@ from wingbeat.common.crashpoints import crash_point
 from wingbeat.engine.call_timeout import CallTimedOut, CallTimeout
 from wingbeat.engine.checkpoints import RETRY_SECONDS, newest_checkpoint, resuming_from
 from wingbeat.engine.facts import parse_template
-from wingbeat.engine.masking import RunSecrets, declare_secrets, masked_report
+from wingbeat.engine.masking import RunSecrets, declare_secrets, mask_stored_error, masked_report
 from wingbeat.engine.state import EngineState, read_state
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import BasePlugin, PermanentPluginError, PluginRegistry, Transition
@@ -177,6 +177,9 @@ class Workloads:
         if self._storage is not None and workload.context.state:  # Most actions without one have not started.
             await announce_abort(self._storage, workload.context)
         await asyncio.wait_for(workload.plugin.abort(workload.context), self._kill_timeout)
+        if self._run_secrets is not None and workload.context.state:  # It may have raised while it was terminated.
+            with contextlib.suppress(StorageUnavailable):
+                await mask_stored_error(self._run_secrets, self._storage, workload.context)
 
     async def time_out(self, workload: Workload, seen: Transition) -> Transition:
         """Abort a launch whose timeout has expired. A result that it had stored before that counts. Any other end is

@@ -1,5 +1,6 @@
 """Tasks that put their secrets into exceptions."""
 
+import asyncio
 import os
 import pathlib
 
@@ -29,3 +30,21 @@ async def reused() -> None:
 @filed.task
 def from_file() -> None:
     raise ValueError("bad " + (FOLDER / "leaked").read_text())
+
+
+undeclared = flyte.TaskEnvironment("undeclared")
+passing = flyte.TaskEnvironment("passing", secrets=flyte.Secret("leaked", as_env_var="PASSED"), depends_on=[undeclared])
+
+
+@undeclared.task
+async def raises_in_clean_up(url: str) -> None:
+    try:
+        print("waiting", flush=True)
+        await asyncio.sleep(600)
+    finally:
+        raise ConnectionError(f"cannot close {url}")
+
+
+@passing.task
+async def passes_on() -> None:
+    await raises_in_clean_up(os.environ["PASSED"])

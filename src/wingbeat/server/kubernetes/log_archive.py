@@ -206,7 +206,7 @@ class LogArchive:
 
         async def locate(launch: Opened) -> str | None:
             id = await self._identity(pod, launch.run, launch.action)
-            return id and self._logs.launch_uri(id, launch.attempt, pod.metadata.name, launch.at)
+            return self._logs.launch_uri(id, launch.attempt, pod.metadata.name, launch.at) if id else None
 
         def open_log(launch: Opened) -> SavedLog:
             return SavedLog(self._logs.storage, functools.partial(locate, launch), self._limits.memory, new=new)

@@ -109,6 +109,9 @@ def _spark(conf: dict[str, str]) -> None:
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
     private = {"spark.ui.enabled": "false", "spark.authenticate": "true"}
     conf = {"spark.master": "local[*]", "spark.local.dir": tempfile.gettempdir(), **private, **conf}
+    # The JVM ignores TMPDIR, and other users can read what it puts into /tmp.
+    java = f'-Djava.io.tmpdir="{tempfile.gettempdir()}" {conf.get("spark.driver.defaultJavaOptions", "")}'
+    conf["spark.driver.defaultJavaOptions"] = java.strip()
     # Not `--conf`: a value may be a key, and other users can list the JVM's arguments.
     defaults = Path(os.environ.get("SPARK_CONF_DIR") or Path(_spark_home(), "conf"), "spark-defaults.conf")
     lines = [defaults.read_text() if defaults.exists() else "", *(f"{_escaped(x)}={_escaped(conf[x])}" for x in conf)]
