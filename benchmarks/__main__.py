@@ -37,6 +37,7 @@ PROGRAMS = (
     "journey",
     "terminal",
     "ingress",
+    "protected_app",
     "wake",
     "many_apps",
     "models",

@@ -13,7 +13,6 @@ from tests.support.commands import run_command
 
 from wingbeat.apps import records
 from wingbeat.apps.backend import Observation
-from wingbeat.apps.conditions import OPEN
 from wingbeat.apps.overview import view
 from wingbeat.apps.settings import Addresses
 from wingbeat.database import Records
@@ -118,6 +117,9 @@ async def test_a_list_of_apps_notes_what_is_no_matter_of_course(start, make):
         notes = {app.app.name: app.note for app in await serving.serving.overview()}
     assert notes["plain"] == ""
     assert notes["shop"].startswith("this server does not let the app 'shop' use the custom domain 'shop.test'")
+
+
+OPEN = "requires_auth is not enforced on this server: the app is open to anyone who can reach its address"
 
 
 @pytest.mark.parametrize(
@@ -227,15 +229,6 @@ async def test_a_private_app_is_shown_with_its_internal_address(serving, site, m
     (app,) = await ask(site, "list")
     assert app["url"] == app["browser_url"] == app["internal_url"]
     assert app["url"] == "http://127.0.0.1:30082/_app/default/development/web"
-
-
-@pytest.mark.parametrize(("enforced", "anonymous"), [(False, False), (False, True), (True, False)])
-async def test_a_deploy_says_when_requires_auth_is_not_enforced(start, make, caplog, enforced, anonymous):
-    serving = await start(requires_auth=enforced)
-    await serving.deploy("web", make.spec(security_context={"allow_anonymous": anonymous}))
-    app = await serving.until("web", S.DEPLOYMENT_STATUS_ACTIVE)
-    for text in (app.status.conditions[-1].message, caplog.text):
-        assert ("the app is open" in text) == (not enforced and not anonymous)
 
 
 async def test_the_listing_shows_the_host_name_beside_a_path_address(start, make, tmp_path):

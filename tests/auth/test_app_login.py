@@ -1,7 +1,9 @@
 """Apps with `requires_auth` admit the server's users, behind Envoy and behind the fallback proxy."""
 
+import contextlib
 import json
 import re
+import socket
 import sys
 
 import httpx
@@ -76,9 +78,18 @@ def team(request, tmp_path_factory, starts_processes):
 
 
 @pytest.fixture
-def http(team):
+def http(team, monkeypatch):
+    """For the path URL. As a browser does, it also resolves `*.localhost`."""
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda host, *rest: resolve(re.sub(r".+\.localhost", "127.0.0.1", host), *rest)
+    )
     with httpx.Client(base_url=team.apps, verify=team.tls, timeout=60) as client:
         yield client
+
+
+def own_url(http, app):
+    return f"https://{app}-default-development.localhost:{http.base_url.port}"
 
 
 def test_a_viewer_is_admitted_under_the_verified_name_until_revoked(team, http):
@@ -93,22 +104,50 @@ def test_a_viewer_is_admitted_under_the_verified_name_until_revoked(team, http):
     assert http.get("/closed/", headers=bearer(key)).status_code == 401
 
 
-def test_a_browser_logs_in_at_the_web_ui_and_the_app_sees_no_session(team, http):
-    name, key = team.user({"default": "viewer"})
+def log_in(team, http, key):
+    """Returns the ticket."""
     login = http.get("/closed/page?a=b", headers=HTML, follow_redirects=True).url
     assert (login.port, login.path) == (team.port, "/login")
     back = http.post(login, data={"key": key, "next": login.params["next"]}, follow_redirects=True)
-    ticket = back.headers["refresh"].removeprefix("0; url=")
+    return back.headers["refresh"].removeprefix("0; url=")
+
+
+def test_a_browser_logs_in_at_the_web_ui_and_the_app_sees_no_session(team, http):
+    name, key = team.user({"default": "viewer"})
+    ticket, closed = log_in(team, http, key), own_url(http, "closed")
     assert httpx.get(ticket, verify=team.tls).status_code == 403, "it works only in this browser"
     seen = http.get(ticket, follow_redirects=True).json()
     assert (seen["x-flyte-user"], seen["path"], seen.get("cookie")) == (name, "/page?a=b", None)
-    seen = http.get("/closed/", headers=bearer("the-apps-own")).json()
+    seen = http.get(closed, headers=bearer("the-apps-own")).json()
     assert (seen["cookie"], seen["authorization"]) == ("own=1", "Bearer the-apps-own")
-    assert http.get("/keyed/", headers={"cookie": f"{APP_COOKIE}={http.cookies[APP_COOKIE]}"}).status_code == 401
-    assert http.post("/closed/", headers={"origin": "https://other.localhost"}).status_code == 403
+    session = {"cookie": f"{APP_COOKIE}={http.cookies[APP_COOKIE]}"}
+    assert http.get(own_url(http, "keyed"), headers=session).status_code == 401
+    assert http.get("/closed/", headers=session).status_code == 401, "it does not count by path"
+    assert http.post(closed, headers={"origin": "https://other.localhost"}).status_code == 403
     assert key not in http.get("/open/", headers=bearer(key)).text
-    http.post(login.join("/logout"))
-    assert http.get("/closed/").status_code == 401
+    http.post(f"https://127.0.0.1:{team.port}/logout")
+    assert http.get(closed).status_code == 401
+
+
+@pytest.mark.slow
+def test_a_browser_logs_in_by_path_where_that_was_chosen(team, http):
+    name, key = team.user({"default": "viewer"})
+
+    def serves():
+        with contextlib.suppress(httpx.TransportError):
+            return http.get(own_url(http, "open")).is_success
+
+    def restart(option):
+        team.wingbeat("stop", "--keep-tasks")
+        team.up(option)
+        until(serves)
+
+    try:
+        restart("--apps-path-logins")
+        response = http.get(log_in(team, http, key), follow_redirects=True)
+        assert (response.url, response.json()["x-flyte-user"]) == (f"{team.apps}/closed/page?a=b", name)
+    finally:
+        restart("--no-apps-path-logins")
 
 
 @pytest.mark.parametrize("by_host", [False, True])
@@ -133,7 +172,7 @@ async def test_logging_in_to_an_app_in_a_real_browser(team, http, tmp_path):
 
         # The user is logged in now. This app has a key, so it first offers its key page.
         team.wingbeat("apps", "keys", "add", "watch", "--app", "keyed")
-        until(lambda: http.get("/keyed/", headers=HTML).status_code == 401)
+        until(lambda: http.get(own_url(http, "keyed"), headers=HTML).status_code == 401)
         await tab.go(link := link.replace("closed", "keyed").replace("part", "other"))
         await tab.run("document.querySelector('a').click()")
         await tab.until(f"document.body?.innerText.includes('{name}')")
@@ -181,15 +220,16 @@ def test_a_preflight_reaches_only_an_app_that_asks_for_it(team, http):
 
 
 def test_no_ticket_is_issued_for_another_port(http):
-    assert http.get("/closed/", headers=HTML | {"host": "127.0.0.1:1"}).status_code == 401
-    request = httpx.URL(http.get("/closed/", headers=HTML).headers["location"]).query.decode()
-    assert http.get(f"/closed/.wingbeat/login?{request}").status_code == 403
+    closed = own_url(http, "closed")
+    assert http.get(closed, headers=HTML | {"host": "closed-default-development.localhost:1"}).status_code == 401
+    request = httpx.URL(http.get(closed, headers=HTML).headers["location"]).query.decode()
+    assert http.get(f"{closed}/.wingbeat/login?{request}").status_code == 403
 
 
 def test_app_keys_keep_working_even_without_the_server(team, http):
     app_key = re.search(r"wbk_[-\w]+", team.wingbeat("apps", "keys", "add", "phone", "--app", "keyed").text)[0]
     until(lambda: http.get("/keyed/", headers=bearer(app_key)).status_code == 200)
-    assert "log in with Wingbeat" in http.get("/keyed/", headers=HTML).text
+    assert "log in with Wingbeat" in http.get(own_url(http, "keyed"), headers=HTML).text
     user_key = team.user({"default": "viewer"})[1]
     team.wingbeat("stop", "--keep-tasks")
     try:

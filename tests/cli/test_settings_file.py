@@ -19,7 +19,7 @@ def load(tmp_path):
 
 @pytest.mark.parametrize("word", ["yes", "off"])
 def test_a_boolean_is_never_taken_for_a_number_or_a_name(load, word):
-    take_off = {"apps_auth", "apps_memory_limits", "memory_limits", "slurm_quotas"}
+    take_off = {"apps_memory_limits", "memory_limits", "slurm_quotas"}
     for name in {*NOT_SWITCHES} - take_off:
         with pytest.raises(SettingsError, match=rf"{name} \(from .*settings.yaml\): takes a value, not a boolean"):
             load(f"{name}: {word}")
@@ -56,7 +56,7 @@ def test_an_ambiguous_value_is_refused(load, text, message):
         ("drain: .5", 0.5),
         ("memory: 8_000_000_000", 8 * 10**9),
         ("memory_limits: off", "off"),
-        ("apps_auth: on", "on"),
+        ("slurm_quotas: on", "on"),
         ("allow_remote: yes", True),
         ("queues:\n  gpu: 1\n  urgent: 2:10\n  on: 3", ("gpu=1", "urgent=2:10", "on=3")),
         ("preload:", ()),

@@ -18,7 +18,7 @@ from wingbeat.apps.local.envoy import EnvoyDataPlane
 from wingbeat.apps.local.proxy.plane import ProxyDataPlane
 
 KINDS = [pytest.param(EnvoyDataPlane, id="envoy"), pytest.param(ProxyDataPlane, id="proxy")]
-PROXY_IN_GATE = ("test_access", "test_callers", "test_decision", "test_hostile")
+PROXY_IN_GATE = ("test_access", "test_callers", "test_decision", "test_hostile", "test_owner")
 """For the other files, the fallback proxy is tested by the stage `ingress`."""
 
 

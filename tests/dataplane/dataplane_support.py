@@ -42,7 +42,7 @@ class Planes:
         self._kind = kind
         self.folder = folder
         port = free_port()
-        self.ingress = Ingress(port=port, internal_port=free_port({port}), workers=3)
+        self.ingress = Ingress(port=port, internal_port=free_port({port}), workers=3, owner_uid=os.geteuid())
         self.public = f"http://127.0.0.1:{self.ingress.port}"
         self.internal = f"http://127.0.0.1:{self.ingress.internal_port}"
         self.path = f"{self.public}{HELLO_PATH}"

@@ -1,4 +1,4 @@
-"""With logins, the internal listener admits a sandboxed caller only to the apps of its project."""
+"""The internal listener admits a sandboxed caller only to the apps of its project."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def test_a_caller_reaches_only_its_own_project(planes: Planes, logins: boo
                 assert response.status_code == 200, (source, host, path)
                 assert "x-wingbeat-caller" not in response.json()["headers"]
             for source in strangers:
-                assert (await ask(planes, source, host, path)).status_code == (403 if logins else 200)
+                assert (await ask(planes, source, host, path)).status_code == 403
 
 
 async def test_a_refused_caller_cannot_name_another_source_and_wakes_nothing(planes: Planes) -> None:

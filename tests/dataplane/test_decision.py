@@ -90,7 +90,7 @@ DELEGATED = [
     ({AUTH: "Bearer wbk_right-1"}, "Bearer wbc_none"),
     ({BESIDE: "wbk_ada", AUTH: "Bearer own"}, "Bearer wbc_of-wbk_ada"),
     ({COOKIE: RIGHT, AUTH: "Bearer own"}, "Bearer own"),
-    ({COOKIE: RIGHT, "origin": "https://example.com"}, None),
+    ({AUTH: "Bearer wbk_right-1", "origin": "https://example.com"}, None),
 ]
 """What is sent to an app that acts as its caller, and the credential that it gets."""
 

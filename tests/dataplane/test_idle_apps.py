@@ -164,6 +164,7 @@ async def test_a_running_app_does_not_take_the_name_of_an_idle_one(planes):
 
 @pytest.mark.parametrize("with_logins", [False, True], ids=["keys", "logins"])
 async def test_refusals_are_those_of_the_routes_and_rewrite_nothing(planes, monkeypatch, with_logins):
+    planes.configure(path_logins=True)
     routes = [route(**LOCKED), route(app("stopped"), stopped=True), route(app("private"), public=False)]
     cases = [
         (planes.public, {"host": HELLO_HOST}),
@@ -215,7 +216,7 @@ async def test_refusals_are_those_of_the_routes_and_rewrite_nothing(planes, monk
 
 @pytest.mark.parametrize(("trusted", "tls"), [(False, True), (True, False)], ids=["tls", "proxy"])
 async def test_the_app_the_login_and_the_log_see_a_wake_like_any_request(planes, trusted, tls):
-    planes.configure(host="127.0.0.44", authority=tls, trusted_proxies=("127.0.0.9",) * trusted)
+    planes.configure(host="127.0.0.44", authority=tls, trusted_proxies=("127.0.0.9",) * trusted, path_logins=True)
     url = f"{'https' if tls else 'http'}://127.0.0.44:{planes.ingress.port}{HELLO_PATH}/a?b=c"
     sent = {"x-forwarded-for": "192.0.2.1", "x-forwarded-proto": "https", "x-real-ip": "192.0.2.1", "x-flyte-user": "x"}
     forged = dict.fromkeys(resuming.RESUME_HEADERS, "192.0.2.2")

@@ -41,7 +41,7 @@ GUIDES = {
     "operations/queues.md": "## Named queues",
 }
 """Each page, and the text at which its examples end. The other guides need a package index or another server."""
-SERVER = "wingbeat up --detach --apps-auth on --gpus 1 --containers sandbox --queues gpu=1"
+SERVER = "wingbeat up --detach --gpus 1 --containers sandbox --queues gpu=1"
 VARYING = re.compile(r"\d{4}-\d\d-\d\d|\d\d:\d\d:[\d.]+|(?:took|for|CPU time|peak memory) [\d.]+ \w+")
 
 

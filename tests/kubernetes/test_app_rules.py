@@ -17,7 +17,6 @@ from tests.apps.test_addresses import projects  # noqa: F401
 from tests.apps.test_lifecycle import ACTIVE, FAILED, STOPPED, S, refused
 from tests.apps.test_lists import three  # noqa: F401
 
-from wingbeat.apps.conditions import OPEN
 from wingbeat.apps.knative import objects, routing
 from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.knative.template import Templates, TemplateSettings
@@ -147,12 +146,6 @@ def names(client, namespace):
         return [each["metadata"]["name"] for each in found]
 
     return names
-
-
-@only_knative
-async def test_the_deploy_says_that_the_app_is_open(serving):
-    for app in (await serving.deploy("web"), await serving.until("web", ACTIVE)):
-        assert app.status.conditions[-1].message.count(OPEN) == 1
 
 
 @only_knative

@@ -148,23 +148,18 @@ def test_a_failed_node_leaves_the_routing_before_slurm_notices(apps, ml_cluster)
     assert sum("failed" in answer for answer in answers()) <= 3, "only the requests that the node had may fail"
 
 
-def test_an_app_that_needs_authentication_is_refused_where_its_port_would_be_open(ml_cluster):
+def test_an_app_that_needs_authentication_is_private_without_a_queue_or_namespaces(ml_cluster):
     settings = {"slurm_default_queue": "", "slurm_setup": 'PATH="$HOME/restricted:$PATH"'}
     with serving(ml_cluster, **settings) as server:
         ml_cluster.shell(f"mkdir {server.project}/restricted")
         ml_cluster.write(f"{server.project}/restricted/srun", NO_NAMESPACES, 0o755)
         apps = Apps(server)
-        assert "other users could reach its port. Name a queue" in apps.serve("local", check=False).flat
         assert "There is no queue 'gpus'" in apps.serve("typo", check=False, queue="gpus").flat
-        assert apps.serve("closed", check=False, queue="cpu").code
-        assert re.search(r"PortNotIsolated: .* node\d cannot keep other users .* slurm_open_ports", apps.status())
-
-        server.stop()
-        server.configure(server.settings | {"slurm_open_ports": True})
-        server.up()
+        apps.serve("local")
         apps.serve("closed", queue="cpu", replicas=(2, 2))
-        assert apps.get("closed", "/call?name=closed") == ["closed", "closed"]
-        assert "other users of this node can reach" in server.wingbeat("apps", "logs", "closed").flat
+        assert apps.get("local", "/call?name=closed") == ["closed", "closed"]
+        assert apps.get("closed", "/call?name=local") == ["local", "local"]
+        assert "other users of this node can reach" not in server.wingbeat("apps", "logs", "closed").flat
 
 
 def test_an_app_that_listens_on_another_port_shows_it(apps):

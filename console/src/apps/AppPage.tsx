@@ -76,14 +76,13 @@ function StartOrStop({ app }: { app: AppView }) {
 }
 
 function AppFacts({ view: app, counts_requests }: AppDetails) {
-  const open = app.wants_auth ? "Open: this server does not enforce requires_auth" : "Open";
   return (
     <Facts
       facts={{
         URL: <NewTabLink href={app.browser_url} />,
         "API URL": app.url !== app.browser_url && app.url,
         "Internal URL": app.internal_url,
-        Access: app.asks_for_key ? "Authentication required" : open,
+        Access: app.asks_for_key ? "Authentication required" : "Open",
         Replicas: String(app.replicas),
         Requests: counts_requests && app.requests.toLocaleString(),
         "Last wake": dateTime(app.last_wake),

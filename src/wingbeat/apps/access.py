@@ -15,8 +15,17 @@ from urllib.parse import quote, unquote_to_bytes
 import msgspec
 
 from wingbeat.apps.local.forward_auth import APP_COOKIE, SERVER_COOKIES, AuthResponse
-from wingbeat.apps.local.wording import KEY_COOKIE, KEY_HEADER, KEY_NEEDED, KEY_PAGE, READABLE_ANYWHERE
+from wingbeat.apps.local.wording import (
+    KEY_COOKIE,
+    KEY_HEADER,
+    KEY_NEEDED,
+    KEY_PAGE,
+    NOT_BY_PATH,
+    OTHER_ORIGIN,
+    READABLE_ANYWHERE,
+)
 from wingbeat.execution.credentials import NO_CALLER
+from wingbeat.network.host_names import LOOPBACK, host_name, origin_refusal
 
 Headers = list[tuple[bytes, bytes]]
 """With lowercase names."""
@@ -29,7 +38,7 @@ class Admit(msgspec.Struct, frozen=True):
     headers: Headers
     """The request's headers without Wingbeat's credentials."""
     user: str = ""
-    """The name of the app key; empty for an app that needs none."""
+    """The name of the app key or the owner; empty for an app that needs none."""
 
 
 class CheckLogin(msgspec.Struct, frozen=True):
@@ -40,8 +49,27 @@ class CheckLogin(msgspec.Struct, frozen=True):
     session: str
 
 
+class Visit(msgspec.Struct, frozen=True, kw_only=True):
+    """What the ingress of one machine knows of a request, besides its headers."""
+
+    method: str
+    host: str
+    target: str
+    """The path and query."""
+    owner: str = ""
+    """The owner's name, if the request comes directly from them and they need no key."""
+    browser_host: str | None = None
+    """Set if the request names the app by a path that is closed to browsers: the app's own host name, if it has one."""
+
+
 def decide(
-    headers: Headers, keys: Mapping[str, str] | None, *, logins: bool, encrypted: bool, prefix: str = ""
+    headers: Headers,
+    keys: Mapping[str, str] | None,
+    *,
+    logins: bool,
+    encrypted: bool,
+    prefix: str = "",
+    visit: Visit | None = None,
 ) -> Admit | CheckLogin | AuthResponse:
     """`keys` maps the app's keys to their names, and is None if it needs no authentication. `logins` says whether the
     server has users. `prefix` is the path that the app is served under. An `AuthResponse` goes to the client."""
@@ -60,6 +88,7 @@ def decide(
             bearer = beside.decode("latin-1")
     if keys is None:
         return Admit(headers)
+    shared_origin = visit is not None and visit.browser_host is not None
     # Comparing digests keeps the time of a lookup independent of the keys.
     names = {_digest(key.encode()): name for key, name in keys.items()}
     if _digest(presented) in names:
@@ -68,19 +97,49 @@ def decide(
         presented = beside
     if name := names.get(_digest(presented)):
         if b"x-wingbeat-remember" in sent:
+            if shared_origin:
+                return _refusal(403, NOT_BY_PATH)
             cookie = f"{KEY_COOKIE}={quote(presented, safe='')}; Path={prefix}/; HttpOnly; SameSite=Lax"
             return AuthResponse(204, headers={"set-cookie": cookie + "; Secure" * encrypted})
         return Admit(headers, name)
+    foreign = visit is not None and bool(origin_refusal(headers, visit.host.lower(), visit.method))
     # A browser sends one cookie for each matching path, and any of them may be stale.
-    for value in remembered:
+    for value in () if shared_origin or foreign else remembered:
         if name := names.get(_digest(unquote_to_bytes(value))):
             return Admit(headers, name)
+    if visit is not None and not beside and not _SERVER_CREDENTIAL.fullmatch(presented):  # A wrong key stays wrong.
+        if shared_origin:
+            if decision := _by_path(headers, visit, prefix, encrypted):
+                return decision
+        elif visit.owner:
+            return _refusal(403, OTHER_ORIGIN) if foreign else Admit(headers, visit.owner)
     if logins:
-        return CheckLogin(headers, bearer, session)
-    page = b"text/html" in sent.get(b"accept", b"")
-    kind, text = ("text/html; charset=utf-8", KEY_PAGE) if page else ("text/plain", KEY_NEEDED)
-    refusal = {"www-authenticate": "Bearer", "cache-control": "no-store", "content-type": kind}
-    return AuthResponse(401, text, refusal if page else refusal | READABLE_ANYWHERE)
+        return CheckLogin(headers, bearer, "" if shared_origin else session)
+    if b"text/html" not in sent.get(b"accept", b""):
+        return _refusal(401, KEY_NEEDED)
+    refusal = {"www-authenticate": "Bearer", "cache-control": "no-store", "content-type": "text/html; charset=utf-8"}
+    return AuthResponse(401, KEY_PAGE, refusal)
+
+
+def _by_path(headers: Headers, visit: Visit, prefix: str, encrypted: bool) -> Admit | AuthResponse | None:
+    """For a request without a key, which a page of any app may have sent. None if it is another user's program."""
+    sent = dict(headers)
+    on_loopback = host_name(visit.host) in LOOPBACK  # At other names, a browser may send neither of these headers.
+    from_browser = b"origin" in sent or b"sec-fetch-site" in sent
+    if visit.owner and on_loopback and not from_browser:
+        return Admit(headers, visit.owner)
+    page, own = b"text/html" in sent.get(b"accept", b""), visit.browser_host or ""
+    if page and visit.method == "GET" and own and (on_loopback or not own.endswith(".localhost")):
+        port = "".join(re.findall(r":[0-9]+\Z", visit.host))
+        location = f"http{'s' * encrypted}://{own}{port}{visit.target.removeprefix(prefix)}"
+        return AuthResponse(307, headers={"location": location, "cache-control": "no-store"})
+    return _refusal(401, NOT_BY_PATH) if page or from_browser else None
+
+
+def _refusal(status: int, text: str) -> AuthResponse:
+    challenge = {"www-authenticate": "Bearer"} if status == 401 else {}
+    headers = {"cache-control": "no-store", "content-type": "text/plain"}
+    return AuthResponse(status, text, headers | challenge | READABLE_ANYWHERE)
 
 
 def with_caller(headers: Headers, token: str, host: str) -> Headers:

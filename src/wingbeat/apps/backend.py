@@ -159,6 +159,10 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     fallback: Revision | None = None
     """The earlier revision that last served in place of this one. A start brings it back, until this one answers."""
 
+    @property
+    def is_protected(self) -> bool:
+        return self.requires_auth or not self.public
+
 
 class RevisionPhase(enum.StrEnum):
     PENDING = "pending"

@@ -30,7 +30,6 @@ _SCALING = {
     "from-zero": (Status.SCALING_FROM_ZERO, "waking up"),
 }
 WAITING, STARTING, IDLE = "waiting to be started", "starting", "idle: the next request starts it"
-OPEN = "requires_auth is not enforced on this server: the app is open to anyone who can reach its address"
 
 
 class Told(msgspec.Struct, frozen=True):

@@ -10,7 +10,7 @@ from flyteidl2.app.replica_definition_pb2 import ReplicaIdentifier
 
 from wingbeat.apps import specs
 from wingbeat.apps.backend import AppId, Observation, ReplicaState
-from wingbeat.apps.conditions import OPEN, Condition
+from wingbeat.apps.conditions import Condition
 from wingbeat.apps.names import path_of
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
@@ -33,10 +33,6 @@ def app(record: AppRecord, seen: Observation, settings: AppSettings) -> Any:
     if not spec.HasField("creator"):
         spec.creator.CopyFrom(wire.identity(record.created_by))
     conditions = [_condition(condition) for condition in record.conditions]
-    # On a cluster, the deploy returns before the app is active.
-    warn = record.running if settings.cluster else record.status == Status.DEPLOYMENT_STATUS_ACTIVE
-    if warn and specs.unprotected(spec, settings):
-        conditions[-1].message += f"; {OPEN}"
     return App(
         metadata=meta,
         spec=spec,

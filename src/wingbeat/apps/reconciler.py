@@ -20,7 +20,7 @@ import msgspec
 
 from wingbeat.apps import addresses, records, specs
 from wingbeat.apps.backend import AppBackend, AppId, BackendUnavailable, Observation, Revision
-from wingbeat.apps.conditions import OPEN, S, Told, extend, judge, last_served, still_crashes
+from wingbeat.apps.conditions import S, Told, extend, judge, last_served, still_crashes
 from wingbeat.apps.keys import Keys
 from wingbeat.apps.policy import violation
 from wingbeat.apps.records import AppRecord
@@ -230,8 +230,6 @@ class AppReconciler:
         if self._warned.get(app := record.id) == record.updated_at:
             return
         self._warned[app] = record.updated_at
-        if specs.unprotected(specs.parse(record.spec), self._settings):
-            log.warning("app %s: %s", app, OPEN)
         # Deployed by an earlier release, or under other server settings.
         if problem := await self._db.read(partial(violation, app=app, spec=record.spec, settings=self._settings)):
             log.warning("%s", problem)

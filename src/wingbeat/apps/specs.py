@@ -224,11 +224,6 @@ def _hosts(app: AppId, ingress: Any, settings: AppSettings, known: bool) -> tupl
     return tuple(result)
 
 
-def unprotected(spec: Any, settings: AppSettings) -> bool:
-    """Whether the app asks for authentication at a public address and does not get it."""
-    return not (spec.security_context.allow_anonymous or spec.ingress.private or settings.requires_auth)
-
-
 def speaks_h2c(app: AppId, spec: Any) -> bool:
     """For a spec that a cluster has accepted."""
     return any(name == "h2c" for _, name in _container(app, spec, on_cluster=True).ports)

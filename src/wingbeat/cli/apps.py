@@ -97,12 +97,6 @@ def _table(server: Server, found: list[Json], *, hint: bool = True) -> str:
         if app["browser_url"] != app["url"]:
             lines.append(f"  in a browser: {app['browser_url']}")
         lines += [f"  {line}" for line in server.adapted(app["note"]).splitlines()]
-    if any(app["wants_auth"] and not app["asks_for_key"] for app in found):
-        lines += [
-            "",
-            "Authentication is not enforced: apps with requires_auth are open to anyone who can reach their address.",
-            "To require API keys on one machine, use the server option --apps-auth on",
-        ]
     return "\n".join(lines)
 
 

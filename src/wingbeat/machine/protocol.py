@@ -146,7 +146,7 @@ class BatchJob(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Service(msgspec.Struct, frozen=True, kw_only=True):
-    """A port of a batch job, which its host serves at `ProcessStatus.address` with mutual TLS."""
+    """The port of an app. The host of a batch job serves it at `ProcessStatus.address` with mutual TLS."""
 
     port: int
     private: bool
@@ -211,7 +211,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """By port that the program listens on as it believes: the port it is given instead, on loopback. For its whole
     tree, and for its connections to itself. See `Machine.no_redirects`."""
     private_ports: bool = False
-    """Its TCP ports admit only this user, where the kernel allows it (system/port_guard.py). Not with `ports`."""
+    """Its TCP ports admit only this user, where the kernel allows it (system/port_guard.py)."""
     preload: tuple[str, ...] = ()
     """Modules that its zygote shall have imported beforehand, where they are installed. Each set is another zygote."""
     command_folders: tuple[str, ...] = ()

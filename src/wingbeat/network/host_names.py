@@ -32,6 +32,23 @@ def host_name(text: str) -> str:
         return ""
 
 
+def origin_refusal(headers: Iterable[tuple[bytes, bytes]], host: str, method: str) -> str:
+    """Why a request may come from a page of another origin, or "". A link to `host` may be followed from anywhere."""
+    site = mode = b""
+    for name, value in headers:
+        if name == b"origin":
+            origin = value.decode("latin-1").lower()
+            if origin not in (f"http://{host}", f"https://{host}"):
+                return f"cross-origin requests (from {origin[:200]!r}) are not allowed"
+        elif name == b"sec-fetch-site":
+            site = value
+        elif name == b"sec-fetch-mode":
+            mode = value
+    if site in (b"cross-site", b"same-site") and not (mode == b"navigate" and method == "GET"):
+        return "cross-site requests are not allowed"
+    return ""
+
+
 class HostNames:
     """A listener accepts the loopback names, the address that it `listens` on, and the hosts that the server has
     `advertised`. If other machines can reach it, it also accepts this machine's name and any IP address."""

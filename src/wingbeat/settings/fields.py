@@ -333,10 +333,14 @@ class MachineFields:
         ("any",),
         description="Domains that apps may use as `custom_domain`, including subdomains. Empty: none.",
     )
-    apps_auth: Literal["auto", "on", "off"] = Field(
-        "auto",
-        description="Whether `requires_auth` is enforced. auto: with --auth, or if local apps are reachable from "
-        "other machines.",
+    apps_open_ports: bool = Field(
+        False,
+        description="Run private apps, and those that require authentication, also where other users of the machine or "
+        "node cannot be kept from their ports.",
+    )
+    apps_path_logins: bool = Field(
+        False,
+        description="Let browsers log in to apps by path. A page of any app can then use all others as its visitor.",
     )
     apps_certificate: str = Field(
         "",
@@ -429,6 +433,9 @@ class ServeFields:
     kueue: Annotated[Names, checked(parse_kueue)] = Field(
         (), description="Queues whose tasks Kueue admits: QUEUE=LOCAL_QUEUE[:WORKLOAD_PRIORITY_CLASS],..."
     )
+    apps_auth: Literal["on", "off"] | None = Field(
+        None, description="Whether the app gateway enforces `requires_auth`. Default: as --auth."
+    )
     registry: Repository = Field(
         "", description="Build images, and push them below HOST/PATH (http://... without TLS)."
     )
@@ -460,7 +467,6 @@ NAMES = {
     "up": _names(CommonFields, ControlPlaneFields, MachineFields, SlurmFields),
     "serve": (
         *_names(CommonFields, ControlPlaneFields, KubernetesFields, ServeFields),
-        "apps_auth",
         "apps_own_domains",
         "image_build_timeout",
     ),

@@ -16,8 +16,9 @@ import yaml  # type: ignore[import-untyped]
 from wingbeat.common.files import write_durably
 from wingbeat.settings.settings_yaml import load_yaml
 
-RETIRED_NAMES = ("apps_auth_port", "apps_preflights", "follow_flyte")
+RETIRED_NAMES = ("apps_auth_port", "apps_preflights", "follow_flyte", "slurm_open_ports")
 _HAD_AUTO = (
+    "apps_auth",
     "apps_forwarding_headers",
     "apps_memory_limits",
     "isolation",

@@ -75,9 +75,6 @@ class SlurmFields:
     slurm_connect_timeout: Seconds = Field(
         120.0, ge=1, description="How long a new job tries to reach the server before it exits."
     )
-    slurm_open_ports: bool = Field(
-        False, description="Run apps that require authentication also where other users of a node can reach their port."
-    )
 
 
 def slurm_defaults(folder: Any) -> dict[str, Any]:

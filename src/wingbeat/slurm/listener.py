@@ -220,7 +220,7 @@ class Listener:
         if message["event"] == "not_isolated":
             text = (
                 f"It requires authentication, but the node {job.record.host} cannot keep other users from its port: "
-                f"{message['problem']}. Use another queue, or have the operator accept that with slurm_open_ports"
+                f"{message['problem']}. Use another queue, or have the operator accept that with apps_open_ports"
             )
             return refusal("PortNotIsolated", text, time.time())
         end = msgspec.convert(message["exit"], End)

@@ -50,7 +50,7 @@ class Ingress(msgspec.Struct, frozen=True, kw_only=True):
     """Public: `<label>.<base domain>`, custom domains, and paths."""
     internal_port: int
     """Always on loopback, for apps and tasks of this machine: internal names and paths. Private apps answer here too,
-    and no key is asked for."""
+    and no key is asked for, so it admits only the owner."""
     base_domain: str = "localhost"
     namespace: str = "flyte"
     """Part of the internal names."""
@@ -74,6 +74,12 @@ class Ingress(msgspec.Struct, frozen=True, kw_only=True):
     """The folder of the certificate authority, if not the data plane's own."""
     nodes: NodeAccess | None = None
     """With a batch scheduler. The internal listener is then there, and `internal_port` is left to the caller."""
+    owner_uid: int | None = None
+    """Whose connections on loopback are the owner's. None: those of every user."""
+    owner_name: str = ""
+    """With it, the owner needs no key on the public port, and apps get this name."""
+    path_logins: bool = False
+    """Whether a browser's login also counts by path, where all apps share one origin."""
 
     @property
     def tls(self) -> bool:
@@ -121,6 +127,13 @@ def machine_names(ingress: Ingress) -> set[str]:
     """Names of the computer itself, below which apps have paths."""
     names = {"localhost", "127.0.0.1", "[::1]", ingress.base_domain, *ingress.names}
     return {name.lower() for name in names if name}
+
+
+def browser_host(ingress: Ingress, route: Route, prefix: str) -> str | None:
+    """None if browsers may log in under `prefix`. Otherwise the host name that they have to use, if there is one."""
+    if not prefix or ingress.path_logins:
+        return None
+    return f"{route.label}.{ingress.base_domain}" if ingress.base_domain else next(iter(route.hosts), "")
 
 
 def app_names(ingress: Ingress, route: Route) -> list[str]:

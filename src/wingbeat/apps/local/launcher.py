@@ -23,6 +23,7 @@ from wingbeat.apps.local.mounts import downloaded_paths, parameter_view, with_re
 from wingbeat.apps.local.state import Instance
 from wingbeat.images.resolve import sdk_too_old
 from wingbeat.machine import APP_TOKEN, LaunchError, LaunchSpec, Machine
+from wingbeat.machine.protocol import Service
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.common.secrets import deliver
 from wingbeat.plugins.process import Pending, Places
@@ -56,6 +57,8 @@ class LaunchSettings(msgspec.Struct, frozen=True, kw_only=True):
     storage_access: Mapping[str, str] = {}
     """Variables by which apps reach the storage. They may hold keys, so no launch writes them down."""
     log_limit: int = 64 * 1024 * 1024
+    open_ports: bool = False
+    """Protected apps run also where other users could reach their ports."""
 
 
 def token_of(name: str) -> str:
@@ -155,6 +158,8 @@ class Launcher:
                 *secret_variables(self._settings.storage_access),
             ),
             ports=ports,
+            private_ports=local,
+            service=Service(port=seen, private=revision.is_protected and not self._settings.open_ports),
             mounts=granted_mounts(revision.grant, self._settings.storage_access),
             data_grant=revision.grant,
             preload=PRELOAD,

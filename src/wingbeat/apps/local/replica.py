@@ -80,8 +80,8 @@ class Replica:
         """It is being evicted, and gets no new requests; it has also finished the others."""
         self.expiring = self.unreachable = self.withdrawn = False
         """Its job needs a successor; it cannot take requests now, but may recover; its job has to leave at once."""
-        self.other_isolation = False
-        """It was adopted from a server with another `--isolation`."""
+        self.other_isolation = not (instance.private_port or revision.queue)
+        """It was adopted from a server with another `--isolation`, or from one that left its port open."""
         self.replaces = False
         """Working replicas end once it is ready."""
         self.has_sessions = False

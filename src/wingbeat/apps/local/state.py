@@ -14,6 +14,7 @@ import os
 from pathlib import Path
 
 import msgspec
+from flyteidl2.app.app_definition_pb2 import Spec
 
 from wingbeat.apps.backend import AppId, Revision
 from wingbeat.sdk.filesystem.removal import remove_tree
@@ -33,6 +34,8 @@ class Instance(msgspec.Struct, kw_only=True):
     """Seconds since 1970."""
     ready: bool = False
     """It has answered once."""
+    private_port: bool = False
+    """It was launched with `LaunchSpec.private_ports`."""
     leaving: bool = False
     host: str = ""
     """For a job: the address of its node, which `port` belongs to. Both are unset until it has started."""
@@ -100,10 +103,19 @@ def load_all(root: Path) -> list[tuple[Path, AppState]]:
     found = []
     for path in sorted(root.glob("*/app.json")):
         try:
-            found.append((path.parent, msgspec.json.decode(path.read_bytes(), type=AppState)))
+            state = msgspec.json.decode(path.read_bytes(), type=AppState)
         except (OSError, msgspec.DecodeError):
             continue
+        state.wanted, state.serving = _as_deployed(state.wanted), _as_deployed(state.serving)
+        found.append((path.parent, state))
     return found
+
+
+def _as_deployed(revision: Revision | None) -> Revision | None:
+    """Its spec says whether it requires authentication. The server that stored it may not have enforced that."""
+    if revision is None or not revision.spec or Spec.FromString(revision.spec).security_context.allow_anonymous:
+        return revision
+    return msgspec.structs.replace(revision, requires_auth=True)
 
 
 def remove(folder: Path) -> None:

@@ -351,6 +351,7 @@ class Supervisor:
             revision=revision.number,
             port=0 if revision.queue else revision.port if self._is_fixed(revision) else self._house.free_port(),
             by_command=bool(self._house.no_redirects) and not is_fixed(revision),
+            private_port=True,
             born=time.time(),
             restart=self.state.restart,
         )

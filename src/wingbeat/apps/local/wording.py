@@ -14,6 +14,12 @@ KEY_PAGE = Path(__file__).with_name("key.html").read_text()
 KEY_COOKIE = "wingbeat-app-key"
 KEY_HEADER = "x-wingbeat-key"
 """For a Wingbeat key beside the app's own `Authorization`."""
+OTHER_ORIGIN = "A page of another origin needs an API key for this app.\n"
+NOT_BY_PATH = (
+    "Browsers can open this app only at its own host name, because by path all apps share one origin. The server needs "
+    "apps_domain for that, or apps_path_logins if all projects trust each other. Programs can send an API key here.\n"
+)
+OTHER_USER = "This port belongs to another user.\n"
 READABLE_ANYWHERE = {"access-control-allow-origin": "*"}
 """Lets a page of another origin see why it was refused. Browsers do not honour `*` for requests with cookies."""
 

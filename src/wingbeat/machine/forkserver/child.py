@@ -6,6 +6,7 @@ import base64
 import codecs
 import contextlib
 import errno
+import functools
 import importlib
 import io
 import json
@@ -208,10 +209,13 @@ def run_child(
             )
             if request.get("hide"):
                 mount_namespace.hide(**request["hide"])
-        if redirect is not None and request.get("private_ports"):
-            if not enter_redirect(port_guard, redirect):
+        if redirect is not None and request.get("guarded"):
+            if not enter_redirect(functools.partial(redirecting.enter, guarded=True), redirect):
+                raise OSError("the app's ports cannot be restricted to this user")
+        elif redirect is not None and request.get("private_ports") and not request.get("ports"):
+            if not enter_redirect(port_guard.enter, redirect):
                 raise OSError("the task's ports cannot be restricted to this user")
-        elif redirect is not None and not enter_redirect(redirecting, redirect) and is_sdk and not fresh:
+        elif redirect is not None and not enter_redirect(redirecting.enter, redirect) and is_sdk and not fresh:
             redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if host.LINUX:
             ports.install()
@@ -335,11 +339,11 @@ def signal_ready(pipe: int) -> None:
     os.close(pipe)
 
 
-def enter_redirect(redirecting: Any, end: socket.socket) -> bool:
+def enter_redirect(enter: Callable[[], int], end: socket.socket) -> bool:
     """False where the kernel does not do it. The program may still find its declared port free."""
     with end:
         try:
-            listener = redirecting.enter()
+            listener = enter()
         except OSError:
             return False
         socket.send_fds(end, [b"!"], [listener])

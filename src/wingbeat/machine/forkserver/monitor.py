@@ -39,6 +39,8 @@ class Child:
         self.ready_pipe = -1
         self.report = b""
         self.redirect: Any = None
+        self.guarded = False
+        """Its redirection also guards its ports."""
         self.port_guard: port_guard.PortGuard | None = None
         self.ready = False
         self.watch_threads = False
@@ -87,8 +89,8 @@ class ChildMonitor(ControlServer):
         with end, contextlib.suppress(OSError):
             _, descriptors, _, _ = socket.recv_fds(end, 1, 1)
             if descriptors:
-                child.redirect = redirect.Redirect(descriptors[0], ports, new_socket)
-                self.selector.register(descriptors[0], selectors.EVENT_READ, lambda _: self.redirect(child))
+                child.redirect = redirect.Redirect(descriptors[0], ports, new_socket, guarded=child.guarded)
+                self.selector.register(child.redirect.descriptor, selectors.EVENT_READ, lambda _: self.redirect(child))
 
     def redirect(self, child: Child) -> None:
         listened = child.redirect.listens

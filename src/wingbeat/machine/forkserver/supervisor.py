@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ..system import host, redirect
+from ..system import host, port_guard, redirect
 from .child import SCRIPT, run_child, start_time
 from .masking import Masker
 from .monitor import Child, ChildMonitor
@@ -245,12 +245,17 @@ class Zygote(Runtime, Supervisor):
             self.no_redirects = redirect.why_not()
         return {"why_not": self.no_redirects}
 
+    def do_private_ports(self, _: dict[str, Any]) -> dict[str, Any]:
+        """Can a launch's ports be closed to other users?"""
+        return {"why_not": port_guard.why_not()}
+
     def prepare(self, child: Child, request: dict[str, Any]) -> tuple[ChildMain, Callable[[], None]]:
         start = self.plan(request["argv"], request["env"], self.fork_problem())
         if start.note:
             child.log.note(start.note)
         child.watch_threads = start.watch_threads
         ports = {int(declared): given for declared, given in request.get("ports", {}).items()}
+        child.guarded = request["guarded"] = bool(ports and request.get("private_ports") and not port_guard.why_not())
         ours, theirs = socket.socketpair() if ports and host.LINUX else (None, self.guard_ports(child, request))
 
         def main(output: int, ready: int) -> None:

@@ -28,7 +28,7 @@ from wingbeat.machine.pool.preloading import Preloading
 from wingbeat.machine.pool.sandboxes import Sandboxes
 from wingbeat.machine.pool.zygotes import APART, Zygote, ZygoteError, Zygotes
 from wingbeat.machine.protocol import APP_TOKEN, SCRIPT, SECRETS_FOLDER, LaunchError, LaunchSpec, Scope
-from wingbeat.machine.system import host, mount_namespace
+from wingbeat.machine.system import accounts, host, mount_namespace, socket_owners
 from wingbeat.machine.system.processes import DATA_VARIABLE, TOKEN_VARIABLE
 from wingbeat.machine.system.scratch import PrivateFolder, Scratch
 from wingbeat.resources import ActionId
@@ -73,7 +73,10 @@ class Spawner:
         """Start its zygote. Raises LaunchError if the launch can never run."""
         if self.sandboxes is not None:
             self.sandboxes.check(spec)
-        hello = (await self.zygote(spec.interpreter, spec.preload, self.scope(spec))).hello
+        zygote = await self.zygote(spec.interpreter, spec.preload, self.scope(spec))
+        hello = zygote.hello
+        if spec.service is not None and spec.service.private:
+            await self._check_private(zygote)
         if Path(spec.argv[0]).name in SDK_PROGRAMS and not hello.get("sdk"):
             raise LaunchError(
                 "MissingPackage",
@@ -89,6 +92,23 @@ class Spawner:
                 f"It mounts parameters in {', '.join(private)}, which other replicas would share, because mount "
                 f"namespaces are not available on this machine ({problem}). Use a relative path: "
                 "Parameter(..., mount='model/')",
+            )
+
+    async def _check_private(self, zygote: Zygote) -> None:
+        """Raises LaunchError if other users exist, and could reach an app. Raises OSError."""
+        problem = "" if socket_owners.can_tell() else "the system does not say which user has made a connection"
+        if not problem and self.sandboxes is None:
+            try:
+                problem = (await zygote.request("private_ports"))["why_not"]
+            except ZygoteError as error:
+                raise OSError(0, str(error)) from error
+        if problem and (others := await asyncio.to_thread(accounts.other_users)):
+            names = ", ".join(others[:3]) + (", ..." if len(others) > 3 else "")
+            raise LaunchError(
+                "PortNotIsolated",
+                f"It requires authentication or is private, but this machine cannot keep its other users ({names}) "
+                f"from the app's port: {problem}. Deploy it as a public app with requires_auth=False, or accept that "
+                "with the server setting apps_open_ports",
             )
 
     def scope(self, spec: LaunchSpec) -> Scope | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import struct
 import sys
@@ -11,6 +12,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
+from ..system.socket_owners import can_tell, peer_uid
 from .network import in_thread
 
 BACKLOG = 4096
@@ -47,6 +49,16 @@ def _abort(connection: socket.socket) -> None:
         connection.shutdown(socket.SHUT_RD)
 
 
+def _accept_own(listener: socket.socket) -> socket.socket:
+    """The next connection of this user."""
+    while True:
+        connection, peer = listener.accept()
+        if not can_tell() or peer_uid(peer, listener.getsockname()) == os.geteuid():
+            return connection
+        with connection:
+            _abort(connection)
+
+
 class Relay:
     def __init__(self, namespace: int, address: str) -> None:
         self._namespace = namespace
@@ -77,7 +89,8 @@ class Relay:
             _start(partial(run, listener.accept()[0]))
 
     def publish(self, port: int, host_port: int, on_listen: Callable[[], None]) -> None:
-        """Serve a port of the sandbox on the host, but only while something listens inside: probes rely on that."""
+        """Serve a port of the sandbox to this user on the host, but only while something listens inside: probes rely on
+        that."""
 
         def run() -> None:
             while True:
@@ -85,7 +98,7 @@ class Relay:
                 try:
                     with socket.create_server(("127.0.0.1", host_port), backlog=BACKLOG) as listener:
                         on_listen()
-                        while self._admit(listener.accept()[0], address, port):
+                        while self._admit(_accept_own(listener), address, port):
                             pass
                 except OSError as error:
                     print(f"wingbeat: cannot publish port {port}: {error}", file=sys.stderr, flush=True)

@@ -23,6 +23,7 @@ from . import layout, root, shim
 from .channel import QUERY, Channel
 from .network import Router, address_changes
 
+_NOBODY = 65534
 _DESCRIPTION = {"mode": str, "why": str, "sdk": str, "python": str, "lean": bool, "stamps": dict}
 
 
@@ -162,7 +163,9 @@ class SandboxZygote(Supervisor):
 
 def enter_namespaces() -> None:
     """Gain the capabilities to build sandboxes. Files, processes and the network remain the host's."""
-    kernel.new_user_namespace(kernel.MOUNT, os.geteuid(), os.getegid())
+    # In there, all other users appear as nobody, and the relay has to tell them from this one.
+    user = layout.USER_ID if os.geteuid() == _NOBODY else os.geteuid()
+    kernel.new_user_namespace(kernel.MOUNT, user, os.getegid())
     kernel.keep_capabilities()
     kernel.mount("none", "/", kernel.RECURSIVE | kernel.SLAVE)
 

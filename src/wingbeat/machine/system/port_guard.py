@@ -15,7 +15,6 @@ import select
 import signal
 import socket
 import struct
-import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
 
@@ -35,9 +34,10 @@ AskPeer = Callable[[Address, Address, Callable[[bool], None]], None]
 admit it."""
 
 
-def enter() -> int:
-    """Put this process, and all that it starts, under a `PortGuard`. Returns its descriptor. Raises OSError."""
-    return seccomp.install("accept", "accept4", "bind", "connect", interruptible=True)
+def enter(*more: str) -> int:
+    """Put this process, and all that it starts, under a `PortGuard`, which also gets `more` calls. Returns its
+    descriptor. Raises OSError."""
+    return seccomp.install("accept", "accept4", "bind", "connect", *more, interruptible=True)
 
 
 def admit_other_machines(source: Address, destination: Address, decide: Callable[[bool], None]) -> None:
@@ -137,8 +137,14 @@ class PortGuard:
     No byte of a refused connection reaches the tree. An admitted one is not lost when a signal interrupts the call.
     Nothing here blocks."""
 
-    def __init__(self, listener: int, ask_peer: AskPeer = admit_other_machines) -> None:
-        self._listener, self._ask_peer = listener, ask_peer
+    def __init__(
+        self,
+        listener: int,
+        ask_peer: AskPeer = admit_other_machines,
+        other_calls: Callable[[seccomp.Call], None] = seccomp.Call.proceed,
+    ) -> None:
+        """`other_calls` replies to those that are no `accept`."""
+        self._listener, self._ask_peer, self._other_calls = listener, ask_peer, other_calls
         self._events = select.epoll()
         self._events.register(listener, select.EPOLLIN)
         self.outgoing = Outgoing()
@@ -182,19 +188,19 @@ class PortGuard:
         return self._waiting.pop(descriptor)
 
     def _begin(self, call: seccomp.Call) -> None:
-        if call.name == "bind":
-            return call.proceed()
+        if call.name in ("bind", "listen"):
+            return self._other_calls(call)
         try:
             theirs = seccomp.socket_of(call.thread, call.arguments[0])
         except OSError as error:
-            return call.proceed() if call.name == "connect" else call.fail(error.errno or errno.EACCES)
+            return self._other_calls(call) if call.name == "connect" else call.fail(error.errno or errno.EACCES)
         if theirs.family not in (socket.AF_INET, socket.AF_INET6) or theirs.type != socket.SOCK_STREAM:
             theirs.close()
         elif call.name == "connect":
             self.outgoing.watch(theirs)
         else:
             return self._resume(_Accept(call, theirs))
-        return call.proceed()
+        return self._other_calls(call) if call.name == "connect" else call.proceed()
 
     def _resume(self, accept: _Accept) -> None:
         """Each way out of here closes `accept.listener`, now or later."""
@@ -278,7 +284,7 @@ def _reset(connection: socket.socket) -> bool:
 @functools.cache
 def why_not() -> str:
     """Why this machine cannot guard ports; empty if it can. It tries, with a child process."""
-    if sys.platform != "linux":
+    if not hasattr(socket, "AF_NETLINK"):
         return "that needs Linux"
     ours, theirs = socket.socketpair()
     with ours, theirs, socket.create_server(("127.0.0.1", 0)) as listener:

@@ -20,7 +20,7 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
-from . import seccomp
+from . import port_guard, seccomp
 
 _COPIED_OPTIONS = (
     (socket.SOL_SOCKET, socket.SO_REUSEADDR),
@@ -30,22 +30,29 @@ _COPIED_OPTIONS = (
 )
 
 
-def enter() -> int:
+def enter(*, guarded: bool = False) -> int:
     """Have this process and all that it starts held at these calls, for good. Returns the descriptor by
     which they are let go on. Raises OSError where the kernel does not do this."""
-    return seccomp.install("bind", "listen", "connect")
+    return port_guard.enter("listen") if guarded else seccomp.install("bind", "listen", "connect")
 
 
 class Redirect:
     """The other end of `enter`, in the zygote."""
 
     def __init__(
-        self, descriptor: int, ports: dict[int, int], new_socket: Callable[[int], socket.socket] | None = None
+        self,
+        descriptor: int,
+        ports: dict[int, int],
+        new_socket: Callable[[int], socket.socket] | None = None,
+        *,
+        guarded: bool = False,
     ) -> None:
         """`ports`: by declared port the one to use. `new_socket` makes a socket of an address family in another network
-        namespace. It replaces each TCP socket that uses one of those ports, which needs Linux 5.9."""
+        namespace. It replaces each TCP socket that uses one of those ports, which needs Linux 5.9. If it was entered
+        as `guarded`, its ports admit only this user."""
         self._new_socket = new_socket
-        self.descriptor = descriptor
+        self._guard = port_guard.PortGuard(descriptor, other_calls=self._reply) if guarded else None
+        self.descriptor = self._guard.descriptor if self._guard else descriptor
         self.ports = ports
         self.bound = False
         """It has taken a declared port."""
@@ -54,12 +61,17 @@ class Redirect:
 
     def answer(self) -> bool:
         """Look at one held call and let it go on. False when nobody is left who could call."""
+        if self._guard is not None:
+            return self._guard.answer()
         try:
             call = seccomp.receive(self.descriptor)
         except EOFError:
             return False
-        if call is None:
-            return True
+        if call is not None:
+            self._reply(call)
+        return True
+
+    def _reply(self, call: seccomp.Call) -> None:
         try:
             if call.name == "listen":
                 self.listens = self.bound
@@ -68,10 +80,8 @@ class Redirect:
         except (OSError, struct.error, ValueError):
             # What cannot be read goes on as it is, unless that could expose a private port.
             if call.name == "bind" and self._new_socket is not None:
-                call.fail(errno.EACCES)
-                return True
-        call.proceed()
-        return True
+                return call.fail(errno.EACCES)
+        return call.proceed()
 
     def _change(self, call: seccomp.Call) -> None:
         process, binds, (descriptor, address, length, *_) = call.thread, call.name == "bind", call.arguments
@@ -111,7 +121,10 @@ class Redirect:
                 call.replace_descriptor(descriptor, new.fileno(), flags & os.O_CLOEXEC)
 
     def close(self) -> None:
-        os.close(self.descriptor)
+        if self._guard is not None:
+            self._guard.close()
+        else:
+            os.close(self.descriptor)
 
 
 def _is_own(host: bytes) -> bool:

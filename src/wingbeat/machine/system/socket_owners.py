@@ -80,6 +80,14 @@ def _kernel_answers() -> bool:
         return ask_kernel(listener.getsockname(), ("0.0.0.0", 0)) is not None
 
 
+def can_tell() -> bool:
+    """Whether `ask_kernel` works on this system."""
+    try:
+        return hasattr(socket, "AF_NETLINK") and _kernel_answers()
+    except OSError:
+        return False
+
+
 def peer_uid(peer: tuple[str, int], local: tuple[str, int]) -> int | None:
     """The uid at the other end of a connection within this machine; None when the kernel does not say. The tables are
     read only without netlink: they name no owner either for a client that has hung up, which thousands may have."""

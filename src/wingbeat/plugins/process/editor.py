@@ -43,6 +43,7 @@ def with_editor(spec: LaunchSpec, key: bytes, port: int, *, in_container: bool) 
         secret_env={**spec.secret_env, PASSWORD_VARIABLE: editor_password(key, spec.action.run_id)},
         masked=(*spec.masked, PASSWORD_VARIABLE),
         ports={} if in_container else {port: port},  # Out of a sandbox's network.
+        private_ports=not in_container,
     )
 
 

@@ -97,7 +97,7 @@ class AppLogin:
 
     def _login_url(self, ingress: Ingress, request: AuthRequest, nonce: str) -> str:
         """Empty unless the ticket would return to our proxy, which also answers to any port and IP address in Host."""
-        if request.prefix and ingress.base_domain not in ("", "localhost"):
+        if request.prefix and not ingress.path_logins:
             return ""  # By path, all apps would share one origin.
         public = urlsplit(self._url)
         found = re.fullmatch(r"([-a-z0-9.]+|\[[0-9a-f:]+\])(?::([0-9]{1,5}))?", request.host.lower())

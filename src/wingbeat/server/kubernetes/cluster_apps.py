@@ -116,7 +116,7 @@ def cluster_apps(
             addresses=addresses,
             raw_data_prefix=raw_data_prefix,
             user=process_user(),
-            requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and settings.auth),
+            requires_auth=settings.apps_auth == "on" or (settings.apps_auth is None and settings.auth),
             forwarding_headers=settings.apps_forwarding_headers,
             own_names=tuple(filter(None, (urlsplit(each).hostname for each in own_urls))),
             custom_domains=settings.apps_own_domains,

@@ -328,11 +328,12 @@ class Server(Assembly):
     def _host_ports(self, project: str) -> list[Forward]:
         """The server's own listeners, which every sandbox reaches."""
         api, apps = seen_from_here(self.settings.host).strip("[]"), self._ingress
+        public, source = seen_from_here(apps.host).strip("[]"), caller_address(project)
         return [
             Forward(api, self.settings.port or 0),
             Forward(api, self.data_server.port),
-            Forward(seen_from_here(apps.host).strip("[]"), apps.port),
-            Forward("127.0.0.1", apps.internal_port, caller_address(project) if self.access else ""),
+            Forward(public, apps.port, "" if ":" in public else source),
+            Forward("127.0.0.1", apps.internal_port, source),
         ]
 
     def keep_running(self) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import socket
 from functools import partial
 from pathlib import Path
@@ -29,6 +30,7 @@ from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
 from wingbeat.execution import Contract
 from wingbeat.machine import BudgetSettings, Machine
+from wingbeat.machine.system import socket_owners
 from wingbeat.network.host_names import host_name
 from wingbeat.plugins.process import Places
 from wingbeat.scheduling.eviction import evictor_of
@@ -86,6 +88,9 @@ def ingress(settings: Settings, folder: DataFolder, nodes: Path | None = None) -
         authority=settings.apps_certificate == "local",
         trusted_proxies=settings.apps_trusted_proxies,
         workers=settings.apps_workers or math.ceil(BudgetSettings.of_this_computer().cpus),
+        owner_uid=os.geteuid() if socket_owners.can_tell() and not _is_shared(settings) else None,
+        owner_name="" if settings.auth else process_user(),
+        path_logins=settings.apps_path_logins,
     )
     if nodes:
         own = str(socket.getaddrinfo(settings.host.strip("[]"), None)[0][4][0])
@@ -93,6 +98,11 @@ def ingress(settings: Settings, folder: DataFolder, nodes: Path | None = None) -
         folder.keep_port(port, NODES_PORT)
         where = replace(where, nodes=NodeAccess(listener=NodeAddress(own, port), certificate=str(nodes)))
     return _with_logins(where, settings, folder) if settings.auth else where
+
+
+def _is_shared(settings: Settings) -> bool:
+    """Whether the API takes every user of this machine for the owner."""
+    return settings.allow_other_users and not settings.auth
 
 
 def _with_logins(where: Ingress, settings: Settings, folder: DataFolder) -> Ingress:
@@ -180,6 +190,7 @@ def app_serving(
         places=places,
         storage_access=task_storage_variables(settings),
         log_limit=settings.log_limit,
+        open_ports=settings.apps_open_ports or _is_shared(settings),
     )
     local = LocalSettings(root=data / REPLICAS, launch=launch)
     backend = LocalBackend(machine, plane, AppSecrets(control.vault), local, batch)
@@ -201,7 +212,7 @@ def app_serving(
             user=process_user(),
             own_names=tuple(sorted(machine_names(where))),
             custom_domains=tuple(domain.lower().strip(".") for domain in settings.apps_own_domains),
-            requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and (remote or settings.auth)),
+            requires_auth=True,
             gpus=lambda project: evictor_of(machine).budget.total(project).gpus,
             place=batch.place if batch else None,
         ),

@@ -183,7 +183,7 @@ class SlurmBackend:
         self._apps_pem, no_envoy = keep_self_signed(state / APPS_CERTIFICATE, "wingbeat-apps"), _why_no_envoy()
         self.apps_certificate = None if no_envoy else state / APPS_CERTIFICATE
         self.apps = SlurmApps(
-            self.machine, self._apps_pem, self._endpoint, open_ports=settings.slurm_open_ports, no_envoy=no_envoy
+            self.machine, self._apps_pem, self._endpoint, open_ports=settings.apps_open_ports, no_envoy=no_envoy
         )
 
     async def start(self) -> None:

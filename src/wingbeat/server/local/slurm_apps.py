@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from wingbeat.apps.backend import Revision
 from wingbeat.apps.local.probes import NodeProber
 from wingbeat.machine import LaunchError, LaunchSpec
-from wingbeat.machine.protocol import PROBE_PROTOCOL, Service
+from wingbeat.machine.protocol import PROBE_PROTOCOL
 from wingbeat.slurm.machine import SlurmMachine
 from wingbeat.slurm.node.tunnel import tls_context
 from wingbeat.slurm.site import Demand
@@ -35,9 +35,10 @@ class SlurmApps:
 
     def place(self, revision: Revision, spec: Any) -> Revision:
         site, pool = self.machine.site, spec.cluster_pool
+        isolate = self._needs_isolation(revision) and not self._no_envoy
         if pool in site.queues or pool not in _NO_POOL:
             queue = pool  # `check` refuses one that is not defined.
-        elif revision.cpus or revision.memory or revision.gpus or self._needs_isolation(revision):
+        elif revision.cpus or revision.memory or revision.gpus or isolate:
             queue = site.default_queue
         else:
             queue = ""
@@ -54,29 +55,22 @@ class SlurmApps:
     def check(self, revision: Revision) -> None:
         queues = ", ".join(self.machine.site.queues) or "none"
         remedy = f"Name a queue of slurm_queues ({queues}): AppEnvironment(cluster_pool=...)"
-        if self._no_envoy and (revision.queue or self._needs_isolation(revision)):
+        if self._no_envoy and revision.queue:
             raise LaunchError("EnvoyRequired", f"Apps on Slurm need Envoy. {self._no_envoy}")
         if revision.queue and revision.queue not in self.machine.site.queues:
             raise LaunchError("UnknownQueue", f"There is no queue {revision.queue[:100]!r}. {remedy}")
         if revision.queue:
             self.machine.batch_job(_demand(revision), revision.app.name)
-        elif self._needs_isolation(revision):
-            raise LaunchError(
-                "PortNotIsolated",
-                "It requires authentication, but on the server's node other users could reach its port. "
-                f"{remedy}, or have the operator set slurm_default_queue or slurm_open_ports",
-            )
 
     def adapt(self, revision: Revision, spec: LaunchSpec) -> LaunchSpec:
         self.check(revision)
         if not revision.queue:
             return spec
-        service = Service(port=revision.port, private=self._needs_isolation(revision))
         job = self.machine.batch_job(_demand(revision), revision.app.name)
-        return replace(spec, job=job, service=service, queue=revision.queue)
+        return replace(spec, job=job, queue=revision.queue)
 
     def _needs_isolation(self, revision: Revision) -> bool:
-        return (revision.requires_auth or not revision.public) and not self._open_ports
+        return revision.is_protected and not self._open_ports
 
 
 def _demand(revision: Revision) -> Demand:

@@ -91,7 +91,7 @@ def _of_node(report: Report, request: Request) -> Iterator[Result]:
         yield Result("node namespaces", "WARN", detail, "pass secrets as variables, and image files by relative paths")
     if report.app_ports:
         detail = f"{node} cannot keep other users from the ports of apps: {report.app_ports}"
-        yield Result("node app ports", "WARN", detail, "apps that require authentication need slurm_open_ports")
+        yield Result("node app ports", "WARN", detail, "apps that require authentication need apps_open_ports")
     if not report.limits_memory:
         detail = f"Slurm puts jobs on {node} in no memory cgroup, so no task fails with OOMKilled"
         yield Result("node memory", "WARN", detail, "ask the site about ConstrainRAMSpace")

@@ -17,7 +17,7 @@ from collections.abc import Iterable, MutableMapping
 from typing import Any
 
 from wingbeat.machine.system.socket_owners import TCP_TABLES, peer_uid
-from wingbeat.network.host_names import HostNames
+from wingbeat.network.host_names import HostNames, origin_refusal
 from wingbeat.network.host_names import is_loopback as is_loopback
 from wingbeat.server.web import wsl
 
@@ -119,16 +119,7 @@ class Gate:
             return str(refused)
         if not self._local_only and scope.get("path") in HEALTH_PATHS:
             return ""  # Load balancers probe with host names of their own.
-        hosts, origins, site, mode = [], [], b"", b""
-        for name, value in scope["headers"]:
-            if name == b"host":
-                hosts.append(value)
-            elif name == b"origin":
-                origins.append(value)
-            elif name == b"sec-fetch-site":
-                site = value
-            elif name == b"sec-fetch-mode":
-                mode = value
+        hosts = [value for name, value in scope["headers"] if name == b"host"]
         if len(hosts) != 1:
             return f"a request needs exactly one Host header, this one has {len(hosts)}"
         host = hosts[0].decode("latin-1").lower()
@@ -137,13 +128,7 @@ class Gate:
                 f"the host name {host[:200]!r} is not allowed. Use 127.0.0.1:{self._port}, or add the name "
                 "with --allow-host"
             )
-        for raw in origins:
-            origin = raw.decode("latin-1").lower()
-            if origin not in (f"http://{host}", f"https://{host}"):
-                return f"cross-origin requests (from {origin[:200]!r}) are not allowed"
-        if site in (b"cross-site", b"same-site") and not (mode == b"navigate" and scope["method"] == "GET"):
-            return "cross-site requests are not allowed"
-        return ""
+        return origin_refusal(scope["headers"], host, scope.get("method", ""))
 
     def _has_token(self, scope: Scope) -> bool:
         return self._token is not None and (self._token.is_in_cookie(scope) or self._token.is_in_link(scope))

@@ -1,7 +1,8 @@
 """The only way into an app's replica: a process beside it that admits the ingress, by mutual TLS.
 
 That process lives in a private network namespace, and so does the socket of the app's port. The app itself stays on
-the node's network, so its outgoing connections need no relay. Without namespaces, the port is on the node's loopback.
+the node's network, so its outgoing connections need no relay. Without namespaces, the port is on the node's loopback,
+and `port_guard` admits only this user.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from collections.abc import Callable
 import uvloop
 
 from wingbeat.machine.forkserver.child import close_descriptors, exit_after, reset_signals
-from wingbeat.machine.system import kernel, mount_namespace, redirect
+from wingbeat.machine.system import kernel, mount_namespace, port_guard, redirect
 from wingbeat.slurm.node.protocol import FORWARDED_SIGNALS
 from wingbeat.slurm.node.tunnel import BACKLOG, Pipe, tls_context
 
@@ -38,7 +39,7 @@ class Gateway:
 
     def __init__(self, host: str, certificate: str, *, port: int, private: bool, probe: str) -> None:
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        problem = isolation_problem()
+        problem = _namespace_problem()
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         with theirs, socket.create_server((host, 0), family=family, backlog=BACKLOG) as listener:
             self.port: int = listener.getsockname()[1]
@@ -48,8 +49,9 @@ class Gateway:
         if not (said := self._control.recv(4096)):
             raise OSError("the app's gateway has exited")
         self.problem = "" if said == _ISOLATED else said.decode()
-        """Why the port is not isolated."""
-        if self.problem and private:
+        """Why the port is not in a namespace."""
+        self.guarded = bool(self.problem) and not port_guard.why_not()
+        if self.problem and private and not self.guarded:
             raise NotIsolated(self.problem)
         self.ports = {port: port}
         """For the app's `Redirect`, as is `new_socket`."""
@@ -68,8 +70,12 @@ class Gateway:
 
 
 def isolation_problem() -> str:
-    """Why this node cannot isolate a port; empty if it can. It tries in a process of its own, because one that fails
-    halfway has lost the node's network."""
+    """Why this node cannot keep other users from a port; empty if it can."""
+    return port_guard.why_not() and _namespace_problem()
+
+
+def _namespace_problem() -> str:
+    """It tries in a process of its own, because one that fails halfway has lost the node's network."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
         if (pid := os.fork()) == 0:

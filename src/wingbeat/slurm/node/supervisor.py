@@ -99,7 +99,7 @@ class JobSupervisor(JobClient):
         self._child.log.note(f"in Slurm job {self._hello.id} on {self._hello.host}")
         for note in request.get("notes", ()):
             self._child.log.note(note)
-        if (gateway := self._task.gateway) and gateway.problem:
+        if (gateway := self._task.gateway) and gateway.problem and not gateway.guarded:
             self._child.log.note(f"other users of this node can reach the app's port: {gateway.problem}")
         if gateway:
             self._spawn(self._report_freezes(FreezeDetector([self._child.pid], [*gateway.ports.values()], gateway.pid)))

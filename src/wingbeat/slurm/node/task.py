@@ -35,6 +35,7 @@ class Task(Supervisor):
 
     def prepare(self, child: Child, request: dict[str, Any]) -> tuple[ChildMain, Callable[[], None]]:
         gateway = self.gateway
+        child.guarded = request["guarded"] = gateway is not None and gateway.guarded
         ours, theirs = socket.socketpair() if gateway else (None, self.guard_ports(child, request, self.ask_peer))
 
         def main(output: int, ready: int) -> None:

@@ -6,9 +6,11 @@
 --   app     PROJECT/DOMAIN/NAME, if the server has logins
 --   delegate  set if the app acts as its caller
 --   preflights  set if CORS preflights pass without a key
+--   project_address  the source address of the project's sandboxes, if the owner needs no key
+--   browser_host  set if browsers cannot log in under `prefix`: the app's own host name, or empty
 --   astray  set where no app is
 
--- `preflight` comes from preflight.lua, which precedes this text.
+-- `owner` and `preflight` come from the files of those names, which precede this text.
 
 local bit = require("bit")
 local band, bxor, bnot, ror, shr, tobit = bit.band, bit.bxor, bit.bnot, bit.ror, bit.rshift, bit.tobit
@@ -66,23 +68,28 @@ end
 
 -- Keys: the same decision as in apps/access.py --
 
+local function say(handle, status, text)
+  local headers = {[":status"] = status, ["content-type"] = "text/plain", ["cache-control"] = "no-store"}
+  headers["access-control-allow-origin"], headers["www-authenticate"] = "*", status == "401" and "Bearer" or nil
+  handle:respond(headers, text)
+end
+
+local function is_page(headers) return (headers:get("accept") or ""):find("text/html", 1, true) end
+
 local function refuse(handle)
+  if not is_page(handle:headers()) then return say(handle, "401", [==[@NEEDED@]==]) end
   local headers = {[":status"] = "401", ["www-authenticate"] = "Bearer", ["cache-control"] = "no-store"}
-  if (handle:headers():get("accept") or ""):find("text/html", 1, true) then
-    headers["content-type"] = "text/html; charset=utf-8"
-    handle:respond(headers, PAGE)
-  else
-    headers["content-type"], headers["access-control-allow-origin"] = "text/plain", "*"
-    handle:respond(headers, [==[@NEEDED@]==])
-  end
+  headers["content-type"] = "text/html; charset=utf-8"
+  handle:respond(headers, PAGE)
 end
 
 local function starts(text, prefix) return text:sub(1, #prefix) == prefix end
 
 -- Removes the cookies that begin with `start` from a request, and returns the remainder of each.
 local function take_cookies(headers, start)
-  local kept, taken = {}, {}
-  for index = 1, headers:getNumValues("cookie") do
+  local kept, taken, count = {}, {}, headers:getNumValues("cookie")
+  if count == 0 then return taken end
+  for index = 1, count do
     for cookie in headers:getAtIndex("cookie", index - 1):gmatch("[^;%s][^;]*") do
       if starts(cookie, start) then taken[#taken + 1] = cookie:sub(#start + 1) else kept[#kept + 1] = cookie end
     end
@@ -107,8 +114,29 @@ local function know(handle, name)
   handle:streamInfo():dynamicMetadata():set("wingbeat", "user", name)
 end
 
+local NOT_BY_PATH, OTHER_ORIGIN = [==[@NOT_BY_PATH@]==], [==[@OTHER_ORIGIN@]==]
+local LOOPBACK = {["localhost"] = true, ["127.0.0.1"] = true, ["[::1]"] = true}
+
+-- As `_by_path`: true if the request may go on, and false if it is another user's program.
+local function by_path(handle, headers, prefix, own_host, from_owner)
+  local authority = headers:get(":authority")
+  local port = authority:match(":%d+$") or ""
+  local on_loopback = LOOPBACK[authority:sub(1, #authority - #port):lower()]
+  local from_browser = headers:get("origin") or headers:get("sec-fetch-site")
+  if from_owner and on_loopback and not from_browser then return true end
+  local reachable = own_host ~= "" and (on_loopback or not own_host:find("%.localhost$"))
+  if is_page(headers) and headers:get(":method") == "GET" and reachable then
+    local scheme = headers:get("x-forwarded-proto") == "https" and "https://" or "http://"
+    local location = scheme .. own_host .. port .. headers:get(":path"):sub(#prefix + 1)
+    handle:respond({[":status"] = "307", location = location, ["cache-control"] = "no-store"}, "")
+  elseif from_browser or is_page(headers) then
+    say(handle, "401", NOT_BY_PATH)
+  end
+  return false
+end
+
 -- True when the request may go on. The app does not see the key, only its name.
-local function check(handle, keys, prefix, remembered)
+local function check(handle, keys, prefix, remembered, browser_host, project_address)
   local headers = handle:headers()
   local key = (headers:get("authorization") or ""):match("^[Bb][Ee][Aa][Rr][Ee][Rr] +(%S+)$")
   local name = key and keys[sha256(key)]
@@ -119,6 +147,7 @@ local function check(handle, keys, prefix, remembered)
   if name then
     know(handle, name)
     if headers:get("x-wingbeat-remember") then
+      if browser_host then return say(handle, "403", NOT_BY_PATH) end
       local cookie = COOKIE .. "=" .. key:gsub("[^%w_.~-]", function(c) return ("%%%02X"):format(c:byte()) end)
       cookie = cookie .. "; Path=" .. (prefix or "") .. "/; HttpOnly; SameSite=Lax"
       if headers:get("x-forwarded-proto") == "https" then cookie = cookie .. "; Secure" end
@@ -126,14 +155,23 @@ local function check(handle, keys, prefix, remembered)
     end
     return true
   end
-  for _, value in ipairs(remembered) do
+  local foreign = owner.is_foreign(headers)
+  for _, value in ipairs((browser_host or foreign) and {} or remembered) do
     name = keys[sha256((value:gsub("%%(%x%x)", function(code) return string.char(tonumber(code, 16)) end)))]
     if name then
       know(handle, name)
       return true
     end
   end
-  return false
+  if (beside and beside ~= "") or (key and key:find("^wb%l_.")) then return false end -- A wrong key stays wrong.
+  local admitted = project_address and owner.sent(handle, headers, project_address)
+  if browser_host then
+    admitted = by_path(handle, headers, prefix, browser_host, admitted)
+  elseif admitted and foreign then
+    return say(handle, "403", OTHER_ORIGIN)
+  end
+  if admitted then know(handle, owner.NAME) end
+  return admitted
 end
 
 -- Logins: see forward_auth.py --
@@ -239,14 +277,19 @@ function envoy_on_request(handle)
   local keys, prefix, app = context:get("keys"), context:get("prefix"), context:get("app")
   local new_session = context:get("new_session") -- `context` is invalid once the script has waited for the server.
   local delegate, admitted, token = context:get("delegate")
+  local browser_host, project_address = prefix and context:get("browser_host"), context:get("project_address")
   local session = app and take_session(handle:headers())
+  if browser_host then session = nil end
   local remembered = (keys or app) and take_cookies(handle:headers(), COOKIE .. "=")
   if keys and context:get("preflights") and preflight.matches(handle) then
     return preflight.reduce_request(handle, "")
   end
-  if keys and not check(handle, keys, prefix, remembered) then
+  -- Envoy ignores errors in a script and forwards the request.
+  local worked = true
+  if keys then worked, admitted = pcall(check, handle, keys, prefix, remembered, browser_host, project_address) end
+  if not worked then return refuse(handle) end
+  if keys and not admitted then
     if not app then return refuse(handle) end
-    -- Envoy ignores errors in a script and forwards the request.
     admitted, token = pcall(ask_server, handle, app, keys, prefix, session, delegate)
     if not admitted then return refuse(handle) end
   end

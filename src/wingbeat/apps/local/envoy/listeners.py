@@ -5,9 +5,9 @@ from __future__ import annotations
 import copy
 from ipaddress import ip_network
 
-from wingbeat.apps.local.callers import CALLER_HEADER
+from wingbeat.apps.local.callers import CALLER_HEADER, CONNECTION_HEADER, PROXY_HEADERS
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress
-from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER
+from wingbeat.apps.local.envoy.filter import DISCARD_BODY, app_filter, owner_filter
 from wingbeat.apps.local.envoy.parts import INTERNAL as INTERNAL
 from wingbeat.apps.local.envoy.parts import PUBLIC as PUBLIC
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, mutual_tls, set_header, typed
@@ -24,7 +24,6 @@ from wingbeat.apps.local.envoy.resuming import (
 from wingbeat.apps.local.envoy.sessions import SESSION_FILTER
 from wingbeat.apps.local.forwarding import stripped_headers
 
-_APP_FILTERS = [FILTER, SESSION_FILTER | {"disabled": True}, ROUTER]
 _COUNTED_FOR = "%UPSTREAM_CLUSTER_RAW% %ROUTE_NAME%"
 
 NO_BROWSERS: Json = {
@@ -45,6 +44,10 @@ NO_BROWSERS: Json = {
 }
 
 
+def _app_filters(ingress: Ingress) -> list[Json]:
+    return [app_filter(ingress), SESSION_FILTER | {"disabled": True}, ROUTER]
+
+
 def _before_routing(mutation: Json) -> Json:
     return {
         "name": "envoy.http.early_header_mutation.header_mutation",
@@ -57,6 +60,10 @@ def _before_routing(mutation: Json) -> Json:
 def _strip_headers(*, trusted: bool) -> Json:
     pattern = {"safe_regex": {"regex": stripped_headers(trusted=trusted)}}
     return _before_routing({"remove_on_match": {"key_matcher": pattern}})
+
+
+def _set_connection(proxy: str) -> Json:
+    return _before_routing({"append": set_header(CONNECTION_HEADER, f"%CONNECTION_ID%;{proxy}")})
 
 
 _CALLER = {"key": CALLER_HEADER, "value": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"}
@@ -99,10 +106,11 @@ def listeners(ingress: Ingress, files: str) -> list[Json]:
         host, port = ingress.nodes.listener
         internal["transport_socket"] = mutual_tls(ingress.nodes.certificate, upstream=False)
         internal["transport_socket_connect_timeout"] = f"{ingress.header_timeout:g}s"
-    return [public, _listener(INTERNAL, host, port, [internal]), _resuming(PUBLIC, files), _resuming(INTERNAL, files)]
+    resuming = [_resuming(name, ingress, files) for name in (PUBLIC, INTERNAL)]
+    return [public, _listener(INTERNAL, host, port, [internal]), *resuming]
 
 
-def _resuming(listener: str, files: str) -> Json:
+def _resuming(listener: str, ingress: Ingress, files: str) -> Json:
     """Where the requests of `listener` go on after a lookup. It has no socket, so it can trust their headers."""
     name = resume_name(listener)
     client = typed(
@@ -129,7 +137,7 @@ def _resuming(listener: str, files: str) -> Json:
             response_logger(files, _COUNTED_FOR),
         ],
         rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
-        http_filters=[{"name": "keep_peer", "typed_config": keep_peer}, *_APP_FILTERS],
+        http_filters=[{"name": "keep_peer", "typed_config": keep_peer}, *_app_filters(ingress)],
     )
     return {"name": name, "internal_listener": {}, "filter_chains": [chain]}
 
@@ -138,7 +146,13 @@ def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) ->
     """`trusted`: for connections from a trusted reverse proxy."""
     address = ingress.host if name == PUBLIC else "127.0.0.1"
     client = address if address == "127.0.0.1" else ACCESS_FORMATS["client"]
-    caller = [_SET_CALLER] if name == INTERNAL and ingress.auth_socket else []
+    first, marks = [DISCARD_BODY], []
+    if name == INTERNAL and ingress.nodes:  # The tunnel from a node has checked the user there.
+        first, marks = [NO_BROWSERS], [_SET_CALLER]
+    elif name == INTERNAL:
+        first, marks = [owner_filter(ingress), NO_BROWSERS], [_SET_CALLER, _set_connection("")]
+    elif ingress.owner_name:
+        marks = [_set_connection("trusted" if trusted else f"%REQ({'?'.join(PROXY_HEADERS)})%")]
     # Browsers speak HTTP/2 only over TLS. Offered RFC 8441, they send no Sec-WebSocket-Key, and Envoy adds none to the
     # HTTP/1.1 upgrade that the app gets. Without the offer, they open WebSockets over HTTP/1.1.
     for_browsers = name == PUBLIC and ingress.tls
@@ -152,11 +166,11 @@ def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) ->
         # Nobody is trusted with the headers that steer Envoy.
         internal_address_config={"cidr_ranges": [{"address_prefix": "255.255.255.255", "prefix_len": 32}]},
         max_request_headers_kb=64,
-        early_header_mutation_extensions=[_strip_headers(trusted=True) if trusted else NOT_BELIEVED, *caller],
+        early_header_mutation_extensions=[*marks, _strip_headers(trusted=True) if trusted else NOT_BELIEVED],
         access_log=[_access_log(name, client, files) | {"filter": NOT_RESUMED}, response_logger(files, _COUNTED_FOR)],
         local_reply_config=LOOKUP_REPLIES,
         rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
-        http_filters=[DISCARD_BODY if name == PUBLIC else NO_BROWSERS, lookup_filter(name), *_APP_FILTERS],
+        http_filters=[*first, lookup_filter(name), *_app_filters(ingress)],
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Awaitable, Callable
 
@@ -12,10 +13,10 @@ from wingbeat.apps import access
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local import forward_auth
 from wingbeat.apps.local.activator import LOOKUP_HEADER, Answer
-from wingbeat.apps.local.callers import CALLER_HEADER, OTHER_PROJECT, is_admitted
-from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable, Ingress
+from wingbeat.apps.local.callers import CALLER_HEADER, CONNECTION_HEADER, OTHER_PROJECT, is_admitted, is_owners
+from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable, Ingress, browser_host
 from wingbeat.apps.local.envoy.parts import PUBLIC
-from wingbeat.apps.local.envoy.resuming import CLIENT_HEADER, PROTOCOL_HEADER, UNAVAILABLE_STATUS
+from wingbeat.apps.local.envoy.resuming import CLIENT_HEADER, ENDS_HEADER, PROTOCOL_HEADER, UNAVAILABLE_STATUS
 from wingbeat.apps.local.envoy.route_index import RouteIndex, RouteMatch
 from wingbeat.apps.local.envoy.routes import stopped_response
 from wingbeat.apps.local.forward_auth import AuthRequest, AuthResponse
@@ -66,8 +67,7 @@ class RouteLookup:
 
     def _before_routing(self, match: RouteMatch, sent: dict[str, str]) -> AuthResponse | None:
         """The responses that count for no revision."""
-        guarded = self._ingress.auth_socket and not _is_public(sent)
-        if guarded and not is_admitted(sent.get(CALLER_HEADER, ""), match.route.app.project):
+        if not _is_public(sent) and not is_admitted(sent.get(CALLER_HEADER, ""), match.route.app.project):
             return AuthResponse(403, OTHER_PROJECT)
         path, mark, query = sent[":path"].partition("?")
         if path == match.prefix and "text/html" in sent.get("accept", ""):
@@ -85,7 +85,16 @@ class RouteLookup:
         if route.preflights and sent[":method"] == "OPTIONS" and {"origin", "access-control-request-method"} <= {*sent}:
             return None
         encrypted = _scheme(sent) == "https"
-        decision = access.decide(headers, route.keys, logins=bool(socket), encrypted=encrypted, prefix=match.prefix)
+        visit = access.Visit(
+            method=sent[":method"],
+            host=sent[":authority"],
+            target=sent[":path"],
+            owner=self._ingress.owner_name if self._is_owners(sent, route.app.project) else "",
+            browser_host=browser_host(self._ingress, route, match.prefix),
+        )
+        decision = access.decide(
+            headers, route.keys, logins=bool(socket), encrypted=encrypted, prefix=match.prefix, visit=visit
+        )
         if isinstance(decision, access.Admit):
             return None
         if isinstance(decision, AuthResponse):
@@ -108,6 +117,16 @@ class RouteLookup:
         if response.status >= 500:
             return AuthResponse(503, forward_auth.UNAVAILABLE)
         return None if response.status == 200 else response
+
+    def _is_owners(self, sent: dict[str, str], project: str) -> bool:
+        peer, local = map(_address, sent[ENDS_HEADER].split())
+        direct = re.fullmatch("[0-9]+;", sent.get(CONNECTION_HEADER, "")) is not None and is_admitted(peer[0], project)
+        return direct and is_owners(self._ingress.owner_uid, peer, local)
+
+
+def _address(text: str) -> tuple[str, int]:
+    host, _, port = text.rpartition(":")
+    return host.strip("[]"), int(port)
 
 
 def _is_public(sent: dict[str, str]) -> bool:

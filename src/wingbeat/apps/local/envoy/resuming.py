@@ -8,7 +8,7 @@ the new routes. The first listener has already ended TLS, and has removed and se
 from __future__ import annotations
 
 from wingbeat.apps.local.activator import EARLY_SECONDS, LOOKUP_HEADER
-from wingbeat.apps.local.callers import CALLER_HEADER
+from wingbeat.apps.local.callers import CALLER_HEADER, CONNECTION_HEADER
 from wingbeat.apps.local.envoy.parts import Json, breakers, protocol, set_header, status_is, typed
 from wingbeat.apps.local.wording import KEY_HEADER
 
@@ -18,21 +18,30 @@ CLIENT_HEADER = "x-wingbeat-resume-client"
 """The client's address, which a trusted proxy may have reported."""
 PEER_HEADER = "x-wingbeat-resume-peer"
 """The address that connected, for the access log."""
-CARRIED = {KEY_HEADER: "x-wingbeat-resume-key", CALLER_HEADER: "x-wingbeat-resume-caller"}
+ENDS_HEADER = "x-wingbeat-resume-ends"
+"""The client's and our end of the connection, by which the kernel finds its user."""
+CARRIED = {
+    KEY_HEADER: "x-wingbeat-resume-key",
+    CALLER_HEADER: "x-wingbeat-resume-caller",
+    CONNECTION_HEADER: "x-wingbeat-resume-connection",
+}
 """Headers that every route table removes, and the names under which they reach the second one."""
-RESUME_HEADERS = [PROTOCOL_HEADER, CLIENT_HEADER, PEER_HEADER, *CARRIED.values()]
+RESUME_HEADERS = [PROTOCOL_HEADER, CLIENT_HEADER, PEER_HEADER, ENDS_HEADER, *CARRIED.values()]
 UNAVAILABLE_STATUS = 424
 """Reaches the client as 503. Envoy would take that status itself for a failed lookup."""
 NO_SERVER = "No app is running at this address, and the server that would start one is not running.\n"
 
 _AUTHZ = "envoy.filters.http.ext_authz"
 _CLIENT = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
+_ENDS = "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS% %DOWNSTREAM_LOCAL_ADDRESS%"
 _PROTOCOLS = ("http1", "h2")
 _NEEDED_HEADERS = (
     "accept",
     "access-control-request-method",
     "cookie",
     "origin",
+    "sec-fetch-mode",
+    "sec-fetch-site",
     "x-forwarded-proto",
     "x-wingbeat-remember",
     *CARRIED,
@@ -63,13 +72,12 @@ def resume_clusters(listener: str) -> list[Json]:
 def lookup_filter(listener: str) -> Json:
     """Runs only on the last of the `lookup_routes`."""
     resume = {"patterns": [{"exact": PROTOCOL_HEADER}]}
+    added = {LOOKUP_HEADER: listener, CLIENT_HEADER: _CLIENT, ENDS_HEADER: _ENDS}
     config = typed(
         "extensions.filters.http.ext_authz.v3.ExtAuthz",
         http_service={
             "server_uri": {"uri": "http://activator", "cluster": "activator", "timeout": f"{2 * EARLY_SECONDS:g}s"},
-            "authorization_request": {
-                "headers_to_add": [{"key": LOOKUP_HEADER, "value": listener}, {"key": CLIENT_HEADER, "value": _CLIENT}]
-            },
+            "authorization_request": {"headers_to_add": [{"key": key, "value": value} for key, value in added.items()]},
             # Routes match the metadata, which no client can set. Envoy matches again only if a header was set too.
             "authorization_response": {"dynamic_metadata_from_headers": resume, "allowed_upstream_headers": resume},
             # As long as `SAFE_RETRIES` waits for a server that restarts.
@@ -90,7 +98,8 @@ def lookup_filter(listener: str) -> Json:
 def lookup_routes(listener: str, peer: str, not_found: Json) -> list[Json]:
     """For requests that match no app. They end at the route `not_found` if the server knows none either. `peer` is
     the format of `PEER_HEADER`."""
-    headers = {CLIENT_HEADER: _CLIENT, PEER_HEADER: peer} | {to: f"%REQ({name})%" for name, to in CARRIED.items()}
+    headers = {CLIENT_HEADER: _CLIENT, PEER_HEADER: peer, ENDS_HEADER: _ENDS}
+    headers |= {to: f"%REQ({name})%" for name, to in CARRIED.items()}
     resuming = [
         {
             "match": {"prefix": "/", "dynamic_metadata": [_resumes_with(kind)]},

@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from wingbeat.apps.backend import AppId
-from wingbeat.apps.local.callers import CALLER_HEADER, OTHER_PROJECT, SANDBOXED, caller_address
-from wingbeat.apps.local.dataplane import Ingress, Route, machine_names
+from wingbeat.apps.local.callers import CALLER_HEADER, CONNECTION_HEADER, OTHER_PROJECT, SANDBOXED, caller_address
+from wingbeat.apps.local.dataplane import Ingress, Route, browser_host, machine_names
 from wingbeat.apps.local.envoy.bootstrap import AGAIN, AGAIN_HEADER
 from wingbeat.apps.local.envoy.filter import ASTRAY, filtered
 from wingbeat.apps.local.envoy.parts import Json, Target, set_header, typed
@@ -86,7 +86,7 @@ def _table(
                 to_app = _routes(listener, ingress, route, revision, "/")
             else:
                 to_app = _session_routes(listener, ingress, route, pins, "/")
-            guard = _guard(listener, ingress, route)
+            guard = _guard(listener, route)
             hosts.append({"name": f"{route.app}/{names[0]}", "domains": names, "routes": [*guard, *to_app]})
     paths = _paths(listener, ingress, shown, pins, index, unmatched)
     hosts += [
@@ -107,6 +107,7 @@ def _table(
         "request_headers_to_remove": [
             "x-envoy-external-address",
             KEY_HEADER,
+            CONNECTION_HEADER,
             *([] if listener.public else [CALLER_HEADER]),
         ],
         "response_headers_to_remove": [AGAIN_HEADER],
@@ -134,14 +135,14 @@ def _paths(
         page = {"name": "accept", "string_match": {"contains": "text/html"}}
         to_slash = {"match": {"path": path, "headers": [page]}, "redirect": {"path_redirect": f"{path}/"}}
         exact = [
-            *_guard(listener, ingress, route, path),
+            *_guard(listener, route, path),
             to_slash,
             *_session_routes(listener, ingress, route, pins, path, exact=True),
         ]
         # Each copy of `unmatched` takes time to parse, and only an app with a longer name can be behind this path.
         branches[path] = _branch([*exact, *(unmatched if index.has_longer_path(path) else [_not_found()])])
         branches[f"{path}/"] = _branch(
-            [*_guard(listener, ingress, route), *_session_routes(listener, ingress, route, pins, f"{path}/")]
+            [*_guard(listener, route), *_session_routes(listener, ingress, route, pins, f"{path}/")]
         )
     return {"matcher_tree": {"input": _header_input(":path"), "prefix_match_map": {"map": branches}}}
 
@@ -167,9 +168,9 @@ def _branch(routes: list[Json]) -> Json:
     return {"action": {"name": "routes", "typed_config": typed("config.route.v3.RouteList", routes=routes)}}
 
 
-def _guard(listener: Listener, ingress: Ingress, route: Route, path: str = "") -> list[Json]:
+def _guard(listener: Listener, route: Route, path: str = "") -> list[Json]:
     """Refuses sandboxes of other projects. A route, because Envoy forwards a request when a Lua script fails."""
-    if listener.public or not ingress.auth_socket:
+    if listener.public:
         return []
     headers = [
         {"name": CALLER_HEADER, "string_match": {"safe_regex": {"regex": SANDBOXED}}},
@@ -219,6 +220,8 @@ def _routes(
         new_session=new_session,
         delegate=route.act_as_caller,
         preflights=route.preflights,
+        project_address=caller_address(route.app.project) if ingress.owner_name else "",
+        browser_host=browser_host(ingress, route, bare),
     )
     if route.sticky and not limited:
         common["typed_per_filter_config"] |= WITH_SESSIONS

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import random
 import re
 import secrets
@@ -17,12 +18,12 @@ from typing import Any, TypeVar
 
 from wingbeat.apps import access
 from wingbeat.apps.local import callers, forward_auth
-from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress
+from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress, browser_host
 from wingbeat.apps.local.forwarding import stripped_headers
 from wingbeat.apps.local.proxy.directory import Directory, Found, Refused
 from wingbeat.apps.local.proxy.logins import without_server_cookies
 from wingbeat.apps.local.proxy.upstream import BODYLESS_STATUSES, Headers, Http1, Http2, Reset, is_bodyless
-from wingbeat.apps.local.wording import NOBODY, stopped_text
+from wingbeat.apps.local.wording import NOBODY, OTHER_USER, stopped_text
 
 Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Any]]
@@ -58,6 +59,13 @@ class Application:
         self._pool = directory.pool
         self._proxies = [ip_network(each) for each in ingress.trusted_proxies] if public else []
         self.header_timeout = ingress.header_timeout
+        self._from_owner = False
+
+    def of_connection(self, peer: tuple[str, int], local: tuple[str, int]) -> Application:
+        """A copy that knows whose connection it serves."""
+        own = copy.copy(self)
+        own._from_owner = callers.is_owners(self._ingress.owner_uid, peer, local)
+        return own
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = _Exchange(scope, send)
@@ -75,11 +83,14 @@ class Application:
         if len(headers) > MAX_HEADERS:
             await exchange.say(431, "Too many headers.\n")
         trusted = any(ip_address(scope["client"][0]) in network for network in self._proxies)
+        proxied = trusted or any(name.decode("latin-1") in callers.PROXY_HEADERS for name, _ in headers)
         headers = _from_peer(headers, trusted=trusted)
         sent = dict(headers)
         if (scheme := sent.get(b"x-forwarded-proto", b"").lower()) in (b"http", b"https"):
             scope["scheme"] = scheme.decode()
         host, path = sent.get(b"host", b"").decode("latin-1"), scope["raw_path"].decode("latin-1")
+        if not self._public and not self._from_owner:
+            await exchange.say(403, OTHER_USER)
         if not self._public and b"sec-fetch-site" in sent:
             await exchange.say(403, "Browser requests are not allowed on this address.\n")
         query = b"?" + scope["query_string"] if scope["query_string"] else scope.get("query", b"")
@@ -94,8 +105,8 @@ class Application:
             await exchange.say(404, NOBODY)
             return
         route = exchange.route = found.route
-        checked = not self._public and self._ingress.auth_socket
-        if checked and not callers.is_admitted(scope["client"][0], route.app.project):
+        of_project = callers.is_admitted(scope["client"][0], route.app.project)
+        if not self._public and not of_project:
             await exchange.say(403, callers.OTHER_PROJECT)
         if route.stopped:
             state = (b"x-flyte-app-state", b"stopped")
@@ -112,6 +123,13 @@ class Application:
             logins=bool(self._ingress.auth_socket),
             encrypted=scope["scheme"] == "https",
             prefix=found.prefix,
+            visit=access.Visit(
+                method=scope["method"],
+                host=host,
+                target=path + query.decode("latin-1"),
+                owner=self._ingress.owner_name if self._from_owner and of_project and not proxied else "",
+                browser_host=browser_host(self._ingress, route, found.prefix),
+            ),
         )
         if isinstance(decision, forward_auth.AuthResponse):
             await exchange.respond(decision)

@@ -76,16 +76,17 @@ class Listener:
         with contextlib.suppress(OSError, TimeoutError):
             encrypted = self._tls is not None and await _peek(client) == TLS_HANDSHAKE
             context = self._tls() if encrypted and self._tls else None
-            await loop.connect_accepted_socket(lambda: _Connection(self), client, ssl=context)
+            application = self.application.of_connection(client.getpeername()[:2], client.getsockname()[:2])
+            await loop.connect_accepted_socket(lambda: _Connection(self, application), client, ssl=context)
 
-    def http1(self, transport: asyncio.Transport, data: bytes) -> None:
+    def http1(self, application: Application, transport: asyncio.Transport, data: bytes) -> None:
         reader, writer = _streams(transport, data)
-        self.run(Http1Server(self.application, reader, writer, require_tls=self._tls is not None).run())
+        self.run(Http1Server(application, reader, writer, require_tls=self._tls is not None).run())
 
-    def http2(self, transport: asyncio.Transport, data: bytes) -> None:
+    def http2(self, application: Application, transport: asyncio.Transport, data: bytes) -> None:
         loop = asyncio.get_running_loop()
         reader, writer = _streams(transport, data)
-        app = ASGIWrapper(cast(Any, self.application))
+        app = ASGIWrapper(cast(Any, application))
         self.run(_Http2Server(app, loop, self._http2, self._context, {}, reader, writer).run())
 
 
@@ -132,8 +133,8 @@ def _streams(transport: asyncio.Transport, data: bytes) -> tuple[asyncio.StreamR
 class _Connection(asyncio.Protocol):
     """Reads the first bytes, then gives the connection to who speaks it."""
 
-    def __init__(self, listener: Listener) -> None:
-        self._listener = listener
+    def __init__(self, listener: Listener, application: Application) -> None:
+        self._listener, self._application = listener, application
         self._buffer = b""
         self._transport: Any = None
         self._timer = asyncio.get_running_loop().call_later(HEAD_SECONDS, self._abort)
@@ -152,8 +153,8 @@ class _Connection(asyncio.Protocol):
         self._buffer += data
         if self._buffer.startswith(PREFACE):
             self._timer.cancel()
-            self._listener.http2(self._transport, self._buffer)
+            self._listener.http2(self._application, self._transport, self._buffer)
             return
         if not PREFACE.startswith(self._buffer):
             self._timer.cancel()
-            self._listener.http1(self._transport, self._buffer)
+            self._listener.http1(self._application, self._transport, self._buffer)
