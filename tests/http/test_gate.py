@@ -131,6 +131,17 @@ async def test_other_users_may_call_when_that_is_allowed(start):
     await started.server.stop(1)
 
 
+@pytest.mark.skipif(sys.platform != "linux" or os.getuid() != 0, reason="needs to become another user")
+@pytest.mark.usefixtures("starts_processes")
+async def test_a_process_of_another_user_is_refused_where_the_kernel_names_no_owner(start, monkeypatch):
+    monkeypatch.setattr("wingbeat.server.web.gate.TCP_TABLES", ())
+    monkeypatch.setattr("wingbeat.server.web.gate.other_users", lambda: ["second"])
+    started = await start(Gate())
+    assert await from_uid(started, "0") == "200 OK\n\n"
+    assert "a process of an unknown user may not use it" in await from_uid(started, "65534")
+    await started.server.stop(1)
+
+
 async def test_a_connection_of_another_user_is_refused_in_http2_too(start):
     started = await start(Gate(uid=os.getuid() + 1))
     async with grpc.aio.insecure_channel(f"127.0.0.1:{started.port}") as channel:

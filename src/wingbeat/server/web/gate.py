@@ -16,10 +16,12 @@ import socket
 from collections.abc import Iterable, MutableMapping
 from typing import Any
 
+from wingbeat.machine.system.accounts import other_users
 from wingbeat.machine.system.socket_owners import TCP_TABLES, peer_uid
 from wingbeat.network.host_names import HostNames, origin_refusal
 from wingbeat.network.host_names import is_loopback as is_loopback
 from wingbeat.server.web import wsl
+from wingbeat.server.web.own_connections import OwnConnections
 
 Scope = MutableMapping[str, Any]
 
@@ -61,6 +63,7 @@ class Gate:
         self._port = 0
         self._local_only = True
         self._knows_owners = False
+        self._own_connections: OwnConnections | None = None
         self._token: wsl.BrowserToken | None = None
 
     def open(self, host: str, port: int) -> None:
@@ -76,6 +79,8 @@ class Gate:
             ]
         )
         self._knows_owners = hasattr(socket, "AF_NETLINK") and any(path.exists() for path in TCP_TABLES)
+        if not self._knows_owners and other_users():
+            self._own_connections = OwnConnections()
         if self._local_only and (token := wsl.browser_token()):
             self._token = wsl.BrowserToken(token)
 
@@ -93,7 +98,7 @@ class Gate:
 
     def refuse_connection(self, peer: Any, local: Any) -> str:
         """Why this connection may not be used, or "". Looked up once a connection."""
-        if self._allow_other_users or not self._knows_owners:
+        if self._allow_other_users or not (self._knows_owners or self._own_connections):
             return ""
         if self._allow_remote and not self._local_only:
             return ""  # a proxy beside the server, or `kubectl port-forward`; others come by the network anyway
@@ -101,7 +106,11 @@ class Gate:
             return ""
         if not is_loopback(peer[0]):
             return "" if self._allow_remote else "only connections from this machine are accepted"
-        owner = peer_uid((peer[0], peer[1]), (local[0], local[1]))
+        ends = (peer[0], peer[1]), (local[0], local[1])
+        if self._own_connections is None:
+            owner = peer_uid(*ends)
+        else:
+            owner = self._uid if self._own_connections.has(*ends) else None
         if owner == self._uid:
             return ""
         if self._token and owner in (0, None):
