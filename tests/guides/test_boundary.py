@@ -9,9 +9,13 @@ import re
 
 import kubernetes_operators
 import pytest
+from tests.conformance.cluster import base_image
 from tests.storage.s3_server import BUCKET
 from tests.support.waiting import until
 
+from wingbeat.plugins.pod.settings import CoPilot
+
+from . import images
 from .user import PATIENCE
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1200)]
@@ -27,7 +31,8 @@ import flyte
 from kubernetes.client import ApiClient
 sys.path.insert(0, "programs")
 import intruder
-flyte.init_from_config("wingbeat-intern/config.yaml", project="interns", root_dir=pathlib.Path("programs"))
+here = pathlib.Path.cwd()
+flyte.init_from_config(here / "wingbeat-intern/config.yaml", project="interns", root_dir=here / "programs")
 given = json.load(open("given.json"))
 for name, spec in given["pods"].items():
     template = flyte.PodTemplate(pod_spec=ApiClient()._ApiClient__deserialize(spec, "V1PodSpec"))
@@ -164,14 +169,20 @@ def test_a_user_of_both_projects_passes_data_from_one_to_the_other(shell, user):
     uri, rows, _ = user.result("stored")[0]
     start = (
         "import sys, pathlib, flyte, flyte.io; sys.path.insert(0, 'programs'); import transfers\n"
-        "flyte.init_from_config(project='interns', root_dir=pathlib.Path('programs'))\n"
+        "flyte.init_from_config(project='interns', root_dir=pathlib.Path('programs').absolute())\n"
         f"flyte.with_runcontext(name='given').run(transfers.echo, flyte.io.File.from_existing_remote({uri!r}))"
     )
     shell("python -", input=start)
     assert user.result("given", "interns") == [rows]
 
 
-def test_a_container_task_gets_its_inputs_and_stores_its_outputs(shell, user):
+def test_a_container_task_gets_its_inputs_and_stores_its_outputs(cluster, shell, user):
+    archive = images.write_images(
+        cluster.folder / "copilot.tar", {CoPilot().image: images.task_images()[base_image.NAME]}
+    )
+    for node in cluster.nodes:
+        node.load(archive)
+    archive.unlink()
     shell("flyte run --name raw programs/transfers.py in_container")
     assert user.result("raw") == [7]
 
