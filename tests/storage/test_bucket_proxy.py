@@ -6,7 +6,6 @@ import asyncio
 import io
 import os
 import secrets
-import shutil
 import signal
 import threading
 from collections.abc import Iterator
@@ -342,7 +341,7 @@ def test_any_replica_takes_any_request_of_an_upload(replicas: list[Proxy]) -> No
 
 
 @pytest.mark.parametrize("moment", ["parts", "completion"])
-def test_an_upload_outlives_a_replica_and_its_disk(replicas: list[Proxy], moment: str, monkeypatch: Any) -> None:
+def test_an_upload_outlives_a_killed_replica(replicas: list[Proxy], moment: str, monkeypatch: Any) -> None:
     proxy, content = replicas[0], secrets.token_bytes(PART) * 24
     monkeypatch.setenv(CREDENTIAL_VARIABLE, "secret")
     address = ProxyAddress(proxy.server.base_url, proxy.storage.base_uri, "task", "")
@@ -351,7 +350,6 @@ def test_an_upload_outlives_a_replica_and_its_disk(replicas: list[Proxy], moment
         done = threads.submit(store.put, f"{OWN}/large", content, max_concurrency=2)
         until(lambda: len(staged(proxy)) > (2 if moment == "parts" else 24), 120, "the parts arrive", 0.01)
         os.kill(proxy.server.pid, signal.SIGKILL)
-        shutil.rmtree(proxy.folder / "incoming")
         done.result()
     assert proxy.stored(f"{OWN}/large") == content
 
@@ -361,7 +359,7 @@ def test_the_staged_parts_of_an_ended_task_are_deleted(replicas: list[Proxy]) ->
     upload = {"Bucket": BUCKET, "Key": f"{proxy.root}{OWN}/large"}
     upload["UploadId"] = proxy.boto().create_multipart_upload(**upload)["UploadId"]
     proxy.boto().upload_part(**upload, PartNumber=1, Body=b"part")
-    uploads = StagedUploads(proxy.storage.store, proxy.folder)
+    uploads = StagedUploads(proxy.storage.store)
     uploads.sweep(lambda key_id: True)
     assert len(staged(proxy)) == 2
     uploads.sweep(lambda key_id: False)

@@ -41,7 +41,7 @@ RANDOM_NAME = re.compile("[0-9a-f]{32}")
 """The id of an upload, or the tag of a part."""
 DESCRIPTION = "upload.json"
 RESULT = "etag"
-_FILE_SLOTS = threading.Semaphore(12)
+_FILE_SLOTS = threading.Semaphore(8)
 
 
 class Upload(msgspec.Struct, frozen=True):

@@ -7,6 +7,7 @@ import contextlib
 import errno
 import re
 import tempfile
+import threading
 import time
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
@@ -35,6 +36,8 @@ _IN_MEMORY = 1 << 20
 _KEEP_ALIVE_SECONDS = 1.0
 """Arrow gives up on a response after three silent seconds."""
 _SWEEP_SECONDS = 60.0
+_DOWNLOADS = 128
+"""At the same time in one replica. Each takes about 1 MiB."""
 _LISTING_OPTIONS = {
     *("list-type", "prefix", "delimiter", "max-keys", "encoding-type", "fetch-owner"),
     *("continuation-token", "start-after", "marker"),
@@ -43,14 +46,21 @@ _STORE_ERRORS = (exceptions.BaseError, OSError, ValueError, NotImplementedError,
 
 
 class BucketProxy:
-    """Serves `storage` to S3 clients. Unfinished uploads are kept below `incoming`, or in the bucket if the server is
-    `replicated`."""
+    """Serves `storage` to S3 clients. Unfinished uploads are kept below `incoming`.
+
+    A `replicated` server is a pod with a memory limit, whose volume is for its database. It keeps the parts of uploads
+    in the bucket, and serves a limited number of downloads, in smaller blocks.
+    """
 
     def __init__(self, storage: ObjectStorage, keys: AccessKeys, incoming: Path, *, replicated: bool = False) -> None:
         self.storage = storage
         self.keys = keys
-        self.incoming = incoming
-        self.uploads = (StagedUploads if replicated else MultipartUploads)(storage.store, incoming / "parts")
+        self.incoming = Path(tempfile.gettempdir()) if replicated else incoming
+        self.uploads = (
+            StagedUploads(storage.store) if replicated else MultipartUploads(storage.store, incoming / "parts")
+        )
+        self.download_slot = threading.Semaphore(_DOWNLOADS) if replicated else contextlib.nullcontext()
+        self.block_size = reading.BLOCK // 4 if replicated else reading.BLOCK
         self.bucket, self.root = proxy_location(storage.base_uri)
 
     def serve(self, handler: BaseHTTPRequestHandler) -> None:
@@ -163,7 +173,8 @@ class _Request:
         path = self._readable(exchange.bucket, exchange.key)
         if not path or exchange.key.endswith("/"):
             raise FileNotFoundError(path)
-        reading.send_object(self._store, path, exchange)
+        with self._proxy.download_slot:
+            reading.send_object(self._store, path, exchange, self._proxy.block_size)
 
     # -- writing -----------------------------------------------------------------------------------------------------
 

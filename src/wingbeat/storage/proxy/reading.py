@@ -16,11 +16,11 @@ from wingbeat.storage.proxy.exchange import Exchange
 
 STANDARD_ATTRIBUTES = ("Content-Type", "Content-Encoding", "Content-Language", "Content-Disposition", "Cache-Control")
 METADATA = "x-amz-meta-"
-_BLOCK = 1 << 20
+BLOCK = 1 << 20
 _RANGE = re.compile(r"bytes=(?:([0-9]{1,18})-([0-9]{0,18})|-([0-9]{1,18}))")
 
 
-def send_object(store: Any, path: str, exchange: Exchange) -> None:
+def send_object(store: Any, path: str, exchange: Exchange, block_size: int) -> None:
     """Answer a GET or a HEAD. Raises S3Error, and obstore's errors."""
     is_head = exchange.method == "HEAD"
     options: Any = {"head": True} if is_head else _range_option(store, path, exchange.headers.get("Range", ""))
@@ -45,7 +45,7 @@ def send_object(store: Any, path: str, exchange: Exchange) -> None:
         headers["Content-Range"] = f"bytes {start}-{end - 1}/{meta['size']}"
     exchange.begin(HTTPStatus.PARTIAL_CONTENT if "range" in options else HTTPStatus.OK, headers)
     if not is_head:
-        for block in _blocks(store, path, result):
+        for block in _blocks(store, path, result, block_size):
             exchange.write(block)
 
 
@@ -79,14 +79,14 @@ def _get(store: Any, path: str, options: Any) -> Any:
         raise
 
 
-def _blocks(store: Any, path: str, result: Any) -> Iterator[memoryview]:
+def _blocks(store: Any, path: str, result: Any, block_size: int = BLOCK) -> Iterator[memoryview]:
     """Resumes while there is progress, because a slow reader outlasts the timeout of one request."""
     etag = result.meta["e_tag"]
     position, end = result.range
     while position < end:
         start = position
         try:
-            for block in result.stream(min_chunk_size=_BLOCK):
+            for block in result.stream(min_chunk_size=block_size):
                 position += len(block)
                 yield memoryview(block)
             return

@@ -10,12 +10,11 @@ import tempfile
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from pathlib import Path
 from typing import Any, BinaryIO
 
 import msgspec
 import obstore
-from obstore.exceptions import NotFoundError
+from obstore.exceptions import BaseError, NotFoundError
 
 from wingbeat.sdk.filesystem.visibility import INCOMING
 from wingbeat.storage.proxy import reading
@@ -46,12 +45,11 @@ class StagedUploads:
     """Like `MultipartUploads`, but each upload's folder is in the bucket, so no replica has state that another lacks.
 
     A part's object is never changed. Parts are deleted only after the result is stored, so any number of replicas can
-    complete the same upload, and all store the same content. `spool` holds each part while it arrives.
+    complete the same upload, and all store the same content.
     """
 
-    def __init__(self, store: Any, spool: Path) -> None:
+    def __init__(self, store: Any) -> None:
         self._store = store
-        self._spool = spool
         self._join_slots = threading.Semaphore(_JOINS)
 
     def begin(self, upload: Upload) -> str:
@@ -62,8 +60,7 @@ class StagedUploads:
     def add_part(self, upload_id: str, path: str, number: int, write: Callable[[BinaryIO], None]) -> str:
         self._find(upload_id, path)
         tag = secrets.token_hex(16)
-        self._spool.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with tempfile.TemporaryFile(dir=self._spool) as file:
+        with tempfile.TemporaryFile() as file:
             write(file)
             file.seek(0)
             put_file(self._store, f"{FOLDER}/{upload_id}/{number}-{tag}", file)
@@ -113,23 +110,26 @@ class StagedUploads:
         return upload
 
     def _complete(self, upload_id: str, upload: Upload, tags: Sequence[tuple[int, str]]) -> str:
-        folder = f"{FOLDER}/{upload_id}"
+        """Another replica that joins the same parts disturbs this one at most twice: on Azure by its commit, which
+        discards our blocks, and then by deleting the parts."""
         with self._join_slots:
-            # Listed first: if parts are missing because another replica has joined them, its result is there.
-            sizes = {each["path"]: each["size"] for each in self._objects(upload_id)}
-            if (earlier := self._read(upload_id, RESULT)) is not None:
-                return earlier.decode()
-            parts = {}
-            for number, tag in tags:
-                if (part := f"{folder}/{number}-{tag}") not in sizes:
-                    raise no_part(upload, number, tag)
-                parts[part] = sizes[part]
-            try:
-                etag = self._join(upload, parts)
-            except Exception:
-                if (earlier := self._read(upload_id, RESULT)) is None:
-                    raise
-                return earlier.decode()
+            for _ in range(2):
+                with contextlib.suppress(BaseError, OSError):
+                    return self._store_result(upload_id, upload, tags)
+            return self._store_result(upload_id, upload, tags)
+
+    def _store_result(self, upload_id: str, upload: Upload, tags: Sequence[tuple[int, str]]) -> str:
+        folder = f"{FOLDER}/{upload_id}"
+        # Listed first: if parts are missing because another replica has joined them, its result is there.
+        sizes = {each["path"]: each["size"] for each in self._objects(upload_id)}
+        if (earlier := self._read(upload_id, RESULT)) is not None:
+            return earlier.decode()
+        parts = {}
+        for number, tag in tags:
+            if (part := f"{folder}/{number}-{tag}") not in sizes:
+                raise no_part(upload, number, tag)
+            parts[part] = sizes[part]
+        etag = self._join(upload, parts)
         obstore.put(self._store, f"{folder}/{RESULT}", etag.encode())
         self._delete([part for part in sizes if part != f"{folder}/{DESCRIPTION}"])
         return etag
