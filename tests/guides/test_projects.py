@@ -87,7 +87,9 @@ def test_turning_it_on_keeps_runs_secrets_cache_entries_and_urls(cluster, shell,
         shell("flyte run --name after programs/tenant.py read")
         assert result(shell, "after") == before
         assert before[0][2] == "opensesame"
-        until(lambda: not cluster.get("ksvc")["items"], PATIENCE, "the apps have moved", 2)
+        until(lambda: "moving" not in shell("wingbeat apps -o json"), PATIENCE, "the apps have moved", 2)
+        shell(f"flyte signal condition across {condition} true")
+        until(lambda: not cluster.get("ksvc")["items"], PATIENCE, "the old apps end with the earlier task", 2)
     finally:
         done.set()
         caller.join()
@@ -95,7 +97,6 @@ def test_turning_it_on_keeps_runs_secrets_cache_entries_and_urls(cluster, shell,
     assert user.app(SHOP, **user.bearer).json() == {"customer": "admin", "prices": {"tea": 3, "cake": 5}}
     assert user.app(SHOP).status_code == 401
 
-    shell(f"flyte signal condition across {condition} true")
     assert user.result("across") == [6]
     (child,) = pods(shell, "across")
     assert "working in" in shell(f"flyte get logs across {child['metadata']['labels']['action']}")

@@ -77,6 +77,10 @@ def app_has_memory_limit(cluster, namespace):
     return "memory" in containers[0]["resources"].get("limits", {})
 
 
+def apps_have_moved(cluster):
+    return len(cluster.get("ksvc", DEFAULT)["items"]) == 2 and "moving" not in cluster.shell("wingbeat apps -o json")
+
+
 def app_believes_its_client(user, app_key):
     response = user.app(f"{APP}/forwarded", **app_key, **{"x-forwarded-for": CLAIMED_ADDRESS})
     assert response.status_code == 200, response.text
@@ -112,7 +116,7 @@ def test_upgrade_with_a_run_in_flight(cluster, user, app_key):
     try:
         shell.follow("install.md", "Upgrade")
         user.reconnect()
-        until(lambda: not cluster.get("ksvc")["items"], PATIENCE, "the apps have moved to their project", 2)
+        until(lambda: apps_have_moved(cluster), PATIENCE, "the apps have moved to their project", 2)
         assert app_has_memory_limit(cluster, DEFAULT)
     finally:
         stop.set()
@@ -122,6 +126,10 @@ def test_upgrade_with_a_run_in_flight(cluster, user, app_key):
     assert set(with_key) - {599} == {200} and set(without_key) - {599} == {401}
     assert with_key[599] + without_key[599] <= 2
     assert user.app(f"{APP}/reserved", **app_key).text == "2"
+
+    discover = "import os, urllib.request as u; url = os.environ['INTERNAL_APP_ENDPOINT_PATTERN']\n"
+    discover += "print(u.urlopen(url.format(app_fqdn='front') + '/reserved').read().decode())"
+    assert shell(f"kubectl exec -i -n wingbeat {parent['metadata']['name']} -- python -", input=discover) == "2\n"
 
     shell(f"flyte signal condition flight {condition} true")
     assert user.result("flight") == [6]
@@ -151,6 +159,11 @@ def test_a_queued_run_waits_until_the_slot_is_free(cluster, user, holder):
     cluster.shell(f"flyte signal condition holder {holder} true")
     assert user.result("holder") == [1]
     assert user.result("queued") == [6]
+
+
+def test_the_old_apps_end_with_the_last_earlier_task(cluster, user, app_key):
+    until(lambda: not cluster.get("ksvc")["items"], PATIENCE, "the old Services are deleted", 2)
+    assert user.app(f"{APP}/reserved", **app_key).text == "2"
 
 
 def test_a_failed_run_is_recovered_after_a_fix(cluster, user):

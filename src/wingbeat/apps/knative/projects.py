@@ -24,6 +24,8 @@ from wingbeat.plugins.pod.bucket_keys import Holder, PodKeys
 from wingbeat.sdk.bundle import in_place_of_a0
 from wingbeat.sdk.runtime import bucket_proxy
 
+KEPT_CHECK_SECONDS = 10.0
+
 
 class Namespaces(Protocol):
     @property
@@ -33,6 +35,8 @@ class Namespaces(Protocol):
     def bucket_keys(self) -> PodKeys | None: ...
 
     async def problem(self, project: str) -> str: ...
+
+    async def has_earlier_tasks(self, project: str, domain: str) -> bool: ...
 
 
 class ProjectApps:
@@ -44,17 +48,21 @@ class ProjectApps:
         self._backends: dict[str, KnativeBackend] = {}
         self._forwarding: dict[str, asyncio.Task[None]] = {}
         """By project, once its back end has started."""
+        self._cleanup: asyncio.Task[None] | None = None
         self._changes = Changes([])
         self._moving: dict[AppId, str] = {}
         """Apps that still serve from `home`, with the status of their move."""
         self._switched: set[AppId] = set()
+        self._kept: set[AppId] = set()
+        """Apps that have moved, and stay in `home` too while tasks there know them only by their old address."""
 
     async def start(self) -> None:
         await self._home.start()
         self._forwarding[""] = supervise("project apps", partial(self._forward, self._home))
+        self._cleanup = supervise("moved apps", self._delete_kept)
 
     async def close(self, *, keep: bool) -> None:
-        await cancel(*self._forwarding.values())
+        await cancel(*self._forwarding.values(), *filter(None, [self._cleanup]))
         for backend in (self._home, *self._backends.values()):
             await backend.close(keep=keep)
 
@@ -63,12 +71,13 @@ class ProjectApps:
 
     async def apply(self, revision: Revision) -> None:
         app = revision.app
-        if self._home.has(app) and (await self._home.observe(app)).serving:
+        must_move = self._home.has(app) and app not in self._kept
+        if must_move and (await self._home.observe(app)).serving:
             self._moving.setdefault(app, "")
         backend = await self._ready(app.project)
         if (keys := self._namespaces.bucket_keys) and keys.serves(app.project):
             revision = _with_bucket_key(revision, keys)
-        if self._home.has(app) and (waiting := await self._move(revision, backend)):
+        if must_move and (waiting := await self._move(revision, backend)):
             status = f"moving to namespace {self._namespaces.name(app.project)}: {waiting}"
             if app in self._moving:
                 self._moving[app] = status = f"{status}; the previous replicas keep serving"
@@ -92,11 +101,25 @@ class ProjectApps:
             self._switched.add(app)
             if not routed:
                 return "waiting for Kourier to route the domain's apps there"
-        await self._home.delete(app, unpublish=False)
+        keep = app in self._moving and await self._namespaces.has_earlier_tasks(app.project, app.domain)
+        if not keep:
+            await self._home.delete(app, unpublish=False)
         self._end_move(app)
+        if keep:
+            self._kept.add(app)
         return ""
 
+    async def _delete_kept(self) -> None:
+        while True:
+            await asyncio.sleep(KEPT_CHECK_SECONDS)
+            for app in list(self._kept):
+                with contextlib.suppress(ApiError, Unreachable, BackendUnavailable, NotNow):
+                    if not await self._namespaces.has_earlier_tasks(app.project, app.domain):
+                        await self._home.delete(app, unpublish=False)
+                        self._kept.discard(app)
+
     def _end_move(self, app: AppId) -> None:
+        self._kept.discard(app)
         self._moving.pop(app, None)
         self._switched.discard(app)
 

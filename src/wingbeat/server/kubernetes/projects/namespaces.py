@@ -17,10 +17,11 @@ import structlog
 from wingbeat.database import Database, DatabaseUnavailable
 from wingbeat.execution import Contract
 from wingbeat.kubernetes import ApiError, Client, Gone, Resource, Unreachable
-from wingbeat.plugins.pod import PodSettings
+from wingbeat.plugins.pod import LABEL_MANAGED, PodSettings
 from wingbeat.plugins.pod.bucket_keys import PodKeys
 from wingbeat.plugins.pod.owner import NAMESPACES
 from wingbeat.plugins.pod.replicas import DEPLOYMENTS
+from wingbeat.plugins.pod.watch import PODS
 from wingbeat.sdk.text.commands import command_line
 from wingbeat.server.kubernetes.chart.common import BACK_END, LABEL_SERVER, TASKS
 from wingbeat.server.kubernetes.chart.rbac import RBAC, TEMPLATE_KINDS
@@ -115,6 +116,15 @@ class ProjectNamespaces:
                 log.warning("a project's namespace is not ready", project=project, problem=problem)
             self._checked[project] = time.monotonic() + (PROBLEM_SECONDS if problem else READY_SECONDS), problem
             return problem
+
+    async def has_earlier_tasks(self, project: str, domain: str) -> bool:
+        """Whether some still run in the server's namespace. If that is not known, they may."""
+        labels = f"{LABEL_MANAGED}=true,project={project},domain={domain}"
+        query = {"labelSelector": labels, "fieldSelector": "status.phase!=Succeeded,status.phase!=Failed", "limit": "1"}
+        try:
+            return bool(json.loads(await self._client.request("GET", PODS.path(self.server), query=query))["items"])
+        except Unreachable:
+            return True
 
     async def run(self, on_ready: Callable[[str], object]) -> None:
         """Reconcile every project until cancelled."""
