@@ -40,6 +40,7 @@ PROGRAMS = (
     "protected_app",
     "wake",
     "many_apps",
+    "knative_apps",
     "models",
     "ray_serve",
     "executor",

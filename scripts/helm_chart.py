@@ -56,7 +56,7 @@ Authentication is off. Anyone who can reach the Service can run code in namespac
 
 Once the Service has its external address, set `publicUrl` to it. Until then, clients there are refused.
 {{- end }}
-{{- if and .Values.appsUrl (not .Values.auth) (not .Values.appsGateway) }}
+{{- if and .Values.appsUrl (eq (toRawJson .Values.appsGateway) "false") }}
 
 Knative publishes apps by its own settings. Unless those produce host names below {{ .Values.appsUrl }}, set
 `appsGateway=true`.

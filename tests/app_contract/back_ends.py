@@ -154,11 +154,35 @@ class Knative(OneMachine):
     def own_host(self):
         return self.server.app_gateway[0]
 
+    def _listed(self, api, kind, app):
+        selector = f"serving.knative.dev/service%3D{app.name}-default-development"
+        return json.loads(self.server.api.request("GET", f"{api}/namespaces/flyte/{kind}?labelSelector={selector}"))[
+            "items"
+        ]
+
+    def pods(self, app):
+        return self._listed("/api/v1", "pods", app)
+
+    def revisions(self, app):
+        return [each["metadata"] for each in self._listed("/apis/serving.knative.dev/v1", "revisions", app)]
+
     def running(self, app):
-        path = (
-            f"/api/v1/namespaces/flyte/pods?labelSelector=serving.knative.dev/service%3D{app.name}-default-development"
-        )
-        return [pod["metadata"]["name"] for pod in json.loads(self.server.api.request("GET", path))["items"]]
+        return [pod["metadata"]["name"] for pod in self.pods(app)]
+
+    def users_seen_inside(self, app):
+        """Whom the app takes a caller for that names itself admin: through Kourier, and at each port of its pods."""
+        from tests.conformance.cluster import KOURIER_INTERNAL
+
+        ready = [pod for pod in self.pods(app) if "deletionTimestamp" not in pod["metadata"]]
+        ready = [pod["status"] for pod in ready if all(each["ready"] for each in pod["status"]["containerStatuses"])]
+        addresses = [f"{pod['podIP']}:{port}" for pod in ready for port in (8012, 8080, 28020)]
+        headers = {"host": f"{app.name}-default-development.flyte.svc.cluster.local", "x-flyte-user": "admin"}
+        users = set()
+        for address in (KOURIER_INTERNAL, *addresses):
+            with contextlib.suppress(httpx.ConnectError):
+                response = httpx.get(f"http://{address}/who", headers=headers, trust_env=False, timeout=PATIENCE)
+                users.add(response.json()["headers"].get("x-flyte-user"))
+        return users
 
     def update_dns(self):
         services = json.loads(self.server.api.request("GET", "/api/v1/services"))["items"]

@@ -61,11 +61,11 @@ async def test_an_app_whose_name_in_the_cluster_is_taken_is_refused(with_project
 
 
 @pytest.mark.parametrize("name", ["3d", "xn--web"])
-async def test_one_whose_name_no_service_can_have_is_deployed_with_a_warning(with_projects, name):
+async def test_one_whose_name_no_service_can_have_is_refused(with_projects, name):
     serving = await with_projects(**knative())
-    await serving.deploy(name)
-    app = await serving.until(name, ACTIVE)
-    assert "service discovery does not reach it" in app.status.conditions[-1].message
+    with pytest.raises(ConnectError, match="no Kubernetes Service can be called"):
+        await serving.deploy(name)
+    assert await serving.serving.overview() == []
 
 
 async def test_an_alias_leads_to_an_app_with_any_label_and_to_no_other(with_projects):

@@ -3,6 +3,7 @@
 import asyncio
 import re
 
+import msgspec
 import pytest
 from connectrpc.code import Code
 from connectrpc.errors import ConnectError
@@ -10,10 +11,13 @@ from flyteidl2.app.app_definition_pb2 import Spec, Status
 from flyteidl2.app.app_payload_pb2 import DeleteRequest
 from flyteidl2.project.project_service_pb2 import CreateProjectRequest, Project, ProjectState, UpdateProjectRequest
 
-from wingbeat.apps.backend import AppId
+from wingbeat.apps.backend import AppId, Replica, ReplicaState, RestartStatus
+from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.control.rpc.errors import NotNow
 from wingbeat.control.tenancy.projects import ProjectApi
 from wingbeat.execution import Contract
+from wingbeat.execution.credentials import PREFIX, Workload, verify
+from wingbeat.server.kubernetes.workloads import workload_checks
 
 S = Status.DeploymentStatus
 ACTIVE, STOPPED, FAILED = S.DEPLOYMENT_STATUS_ACTIVE, S.DEPLOYMENT_STATUS_STOPPED, S.DEPLOYMENT_STATUS_FAILED
@@ -340,6 +344,46 @@ async def test_a_restart_in_progress_outlives_a_deployment_and_the_server_and_cl
         await asyncio.sleep(0.01)
     assert (second.backend.applied[-1].number, second.backend.applied[-1].restart) == (1, restart)
     assert not (await second.serving.lifecycle.stop(second.id("web"))).restart
+
+
+async def test_a_finished_restart_and_a_deletion_revoke_the_tokens_of_an_app_on_a_cluster(start, monkeypatch):
+    contract = Contract(endpoint="http://127.0.0.1:1", signing_key=b"key")
+    serving = await start(contract=contract, cluster=Templates(TemplateSettings()))
+    tokens, apps, web = [], serving.serving, serving.id("web")
+    is_valid = workload_checks(serving.db, None, "flyte")["app"]
+
+    async def valid():
+        token = serving.backend.applied[-1].env["_U_EP_OVERRIDE"].rpartition("/")[2]
+        tokens.extend({token} - {*tokens})
+        return [await is_valid(msgspec.json.decode(verify(b"key", PREFIX, each), type=Workload)) for each in tokens]
+
+    async def end_restart(ending=(), **how):
+        seen, id = await serving.backend.observe(web), (await apps.lifecycle.get(web)).restart
+        await apps.reconciler._tell(
+            web, msgspec.structs.replace(seen, replicas=ending, restart=RestartStatus(id=id, **how))
+        )
+
+    await serving.deploy("web")
+    assert await valid() == [True]
+    await serving.until("web", ACTIVE)
+    await apps.lifecycle.restart(web)
+    assert await valid() == [True, True], "the old replicas still serve"
+    await end_restart(failure="they crash")
+    await apps.reconciler.settle(web)
+    assert await valid() == [True, True]
+    await apps.lifecycle.restart(web)
+    created = (await apps.lifecycle.get(web)).created_at
+    monkeypatch.setattr(apps.reconciler, "_begin", lambda app: None)  # It would report this back end's own replicas.
+    await end_restart(
+        (Replica(app=web, revision=1, name="old", state=ReplicaState.DRAINING, started_at=created),), done=True
+    )
+    assert await valid() == [True, True, True], "they finish their requests"
+    monkeypatch.undo()
+    await apps.reconciler.settle(web)
+    assert await valid() == [False, False, True]
+    await apps.lifecycle.delete(web)
+    await serving.deploy("web")
+    assert await valid() == [False, False, False, True]
 
 
 async def test_restarting_an_app_that_has_failed_tries_it_again(serving, make):

@@ -45,6 +45,7 @@ def test_the_manifests_for_apps_touch_no_other_namespace(cli: Cli) -> None:
     [
         (("--apps-gateway-port", "8093"), "needs --apps-url"),
         (("--apps-url", "https://apps.example.com", "--apps-tls-secret", "tls"), "needs --apps-gateway-port"),
+        (("--apps-url", "https://apps.example.com", "--apps-gateway-port", "8093"), "needs --apps-guard-image"),
         (("--apps-upstream", "kourier"), "is not HOST:PORT"),
     ],
 )

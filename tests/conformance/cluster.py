@@ -7,10 +7,12 @@ import base64
 import contextlib
 import json
 import pathlib
+import shutil
 import signal
 import socket
 import subprocess
 import sys
+import tarfile
 import time
 import urllib.request
 from collections.abc import Iterable, Iterator
@@ -31,6 +33,7 @@ from s3_server import BUCKET, S3, find_server
 
 from wingbeat.apps.local.certificates import Certificates
 from wingbeat.apps.local.dataplane import Ingress
+from wingbeat.apps.local.envoy.process import find_envoy
 from wingbeat.resources.crd import definition
 
 NAMESPACE = "flyte"
@@ -45,6 +48,7 @@ POD_SETTINGS = {
     "default-pod-template-name": "tests",
 }
 KOURIER_INTERNAL = "10.96.0.200"
+GUARD_IMAGE = "dev.local/guard:1"
 NOT_ON_CLUSTERS = {
     "test_apps": "no name service knows the addresses of apps here",
     "test_app_clients": "no name service knows the addresses of apps here",
@@ -107,7 +111,7 @@ def serving(
         _fill(api, s3, shared)
         port = server.options[server.options.index("--port") + 1]
         endpoint = f"http://{address}:{port}"
-        server.env |= s3.variables
+        server.env |= s3.variables | {"WINGBEAT_APPS_GUARD_IMAGE": GUARD_IMAGE}  # Earlier releases lack the option.
         server.data.mkdir()
         (server.data / "pods.yaml").write_text(json.dumps(POD_SETTINGS))
         _write_client_config(server.data / "flyte.yaml", endpoint)
@@ -186,9 +190,25 @@ def serving_apps(server: Any) -> Iterator[str]:
         endpoints=[{"addresses": [address], "conditions": {"ready": True}}],
         ports=[{"name": "h2c", "port": port}],
     )
+    server.node.load(_guard_image(server.home / "guard.tar"))
     folder = server.home / "knative"
     with knative_node.serving(server.api, server.node, folder, KOURIER_INTERNAL) as found:
         yield found
+
+
+def _guard_image(target: pathlib.Path) -> pathlib.Path:
+    """It has what the guard needs of Wingbeat's image: Python, and Envoy."""
+    from tests.guides.images import write_images
+
+    python, envoy = target.with_name("python-layer.tar"), target.with_name("envoy-layer.tar")
+    with tarfile.open(image_archive()) as base, python.open("wb") as file:
+        shutil.copyfileobj(base.extractfile(max(base, key=lambda member: member.size)), file)
+    with tarfile.open(envoy, "w") as layer:
+        layer.add(find_envoy(), "opt/envoy/envoy")
+    config = {"Env": [f"PATH=/opt/envoy:{base_image.SEARCH_PATH}"], "User": "65532"}
+    write_images(target, {GUARD_IMAGE: ([python, envoy], config)})
+    python.unlink()
+    return target
 
 
 def _pods(api: ApiServer, run: str) -> list[str]:

@@ -131,10 +131,10 @@ def test_network_policies_keep_a_project_away_from_anothers_pods(cluster, shell,
         assert result(shell, "knock", project) == [expected]
 
 
-def test_the_gateway_takes_only_the_projects_own_name_for_a_private_app(cluster, shell, user):
+def test_the_gateway_leads_no_stranger_to_a_private_app(cluster, shell, user):
     gateway = f"http://{cluster.get('service wingbeat-apps')['spec']['clusterIP']}"
     name = re.search(r"app-\w+-prices", shell(f"kubectl get services -n {OWN}"))[0]
-    assert user.app(gateway, host=f"{name}.{OWN}.svc.cluster.local").json() == {"tea": 3, "cake": 5}
+    assert user.app(gateway, host=f"{name}.{OWN}.svc.cluster.local").status_code == 403
     for guess in (f"app-{'0' * 24}-prices", "prices-default-development"):
         assert user.app(gateway, host=f"{guess}.{OWN}.svc.cluster.local").status_code == 404
     shell.follow("apps.md", "3. Stop, start and delete")

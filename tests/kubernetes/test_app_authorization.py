@@ -34,6 +34,7 @@ async def test_requires_auth_after_a_crash_of_every_loop(
     ports = {name: unused_tcp_port_factory() for name in names}
     endpoint, data = f"http://127.0.0.1:{ports['port']}", tmp_path / "data"
     settings = {**ports, "endpoint": endpoint, "data_dir": data, "auth": True, "apps_url": "https://apps.example.com"}
+    settings["apps_guard_image"] = "wingbeat:1"
     settings["connectors"] = f"http://127.0.0.1:{unused_tcp_port_factory()}"
     for each in on_loopback(webhook("wingbeat", namespace), ports["webhook_port"]):
         if each["kind"] == "MutatingWebhookConfiguration":

@@ -150,7 +150,7 @@ async def test_serve(running, spans, client, namespace, tmp_path, unused_tcp_por
 async def test_serve_starts_with_the_app_gateway(running, tmp_path):
     ports = {name: free_port() for name in ("port", "data_port", "apps_gateway_port")}
     urls = {"endpoint": f"http://127.0.0.1:{ports['port']}", "apps_url": "http://apps.example.com"}
-    async with running("serve", data_dir=tmp_path / "data", **urls, **ports) as (_, log):
+    async with running("serve", data_dir=tmp_path / "data", apps_guard_image="wingbeat:1", **urls, **ports) as (_, log):
         assert entries(log, "ready")
 
 

@@ -105,7 +105,7 @@ taskUser: 0
 podSecurityContext: null
 # Where the API server calls the secrets webhook. Private GKE: 10250.
 webhookPort: 9443
-# serve: route `appsUrl` through Wingbeat, which enforces requires_auth. Default: as `auth`.
+# serve: route `appsUrl` through Wingbeat, which enforces requires_auth. Default: true.
 appsGateway: null
 # serve: a kubernetes.io/tls Secret for all host names of apps.
 appsTlsSecret: ""

@@ -60,8 +60,11 @@ def _discoverable_labels(c: Connection, app: AppId, internal: InternalName) -> l
     """Those under which service discovery reaches the app, and no other in its place. Raises Taken, InvalidRequest."""
     found = [label for label in labels(app) if internal.leads_to(label)]
     if not found:
-        # No Service can have that name, so it leads to no other app. This one works by its URL, and gets a warning.
-        return list(labels(app))
+        raise InvalidRequest(
+            f"service discovery would look up the app {app.name!r} as {internal.name!r}, which no Kubernetes Service "
+            "can be called; choose a name that begins with a letter and has no '--' after its second character, and "
+            "deploy it again"
+        )
     if any(map(is_alias, found)):
         raise InvalidRequest(
             f"the app name {app.name!r} has a form that is reserved for service discovery; choose one that does not "

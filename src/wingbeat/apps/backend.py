@@ -105,6 +105,8 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     """Command and arguments, with templates rendered."""
     env: dict[str, str] = {}
     """The client's variables and those of the contract; the back end adds PORT."""
+    credential: str = ""
+    """On a cluster: when the token in `env` was issued, in microseconds. A restart revokes the earlier ones."""
     secrets: tuple[SecretVariable, ...] = ()
     port: int = 8080
     """What the app declares to listen on."""

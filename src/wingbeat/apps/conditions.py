@@ -6,6 +6,7 @@ Clients look at the last condition only, so it has to tell the newest revision's
 from __future__ import annotations
 
 import datetime as dt
+import re
 
 import msgspec
 from flyteidl2.app.app_definition_pb2 import Status
@@ -24,6 +25,7 @@ _FAILURES = {
     "SecretNotFound": Status.SECRET_MOUNT_ERROR,
     "ImageMissing": Status.IMAGE_PULL_ERROR,
 }
+_DEADLINE, _BEFORE = "ProgressDeadlineExceeded: ", "; until then: "
 _SCALING = {
     "up": (Status.SCALING_UP, "running; more replicas are starting"),
     "down": (Status.SCALING_DOWN, "running; replicas are let go"),
@@ -86,6 +88,23 @@ def still_crashes(last: Condition, told: Told, revision: int, seen: Observation)
     if told.status == S.DEPLOYMENT_STATUS_FAILED:
         return not states and last.substate == Status.OOM_KILLED  # Its replica knew more.
     return ReplicaState.ACTIVE not in states
+
+
+def with_cause(last: Condition, told: Told, revision: int) -> Told:
+    """Knative reports a rollout that it has given up only as late, and removes the pods that said why. Without
+    them it calls the revision starting again."""
+    if told.status == S.DEPLOYMENT_STATUS_DEPLOYING and _DEADLINE in last.message and last.revision == revision:
+        return Told(last.status, last.substate, last.message, last.note)
+    if told.status != S.DEPLOYMENT_STATUS_FAILED or _DEADLINE not in told.message or last.revision != revision:
+        return told
+    if _DEADLINE in last.message:
+        cause = last.message.partition(_BEFORE)[2]
+    elif last.status in (S.DEPLOYMENT_STATUS_DEPLOYING, S.DEPLOYMENT_STATUS_FAILED):
+        cause = re.sub(r"^revision \d+ keeps [^;]*(; |$)", "", last.note or "")
+    else:
+        cause = ""
+    substate = Status.IMAGE_PULL_ERROR if re.match(r"\w*Image\w*:", cause) else told.substate
+    return Told(told.status, substate, told.message + _BEFORE + cause) if cause else told
 
 
 def judge(app: AppId, running: bool, revision: int, seen: Observation) -> Told:

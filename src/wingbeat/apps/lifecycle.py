@@ -151,6 +151,8 @@ class Lifecycle:
             traffic=traffic,
             restart=old.restart if old and wanted.running else 0,
             restart_failure=old.restart_failure if old and not told else "",
+            issued=old.issued if old else to_micros(at),
+            revoked_before=old.revoked_before if old else to_micros(at),
         )
         if changed:
             records.add_revision(c, record, wanted.reason, user)
@@ -237,6 +239,7 @@ class Lifecycle:
         await self._reconciler.ready()
         failed = record.status == S.DEPLOYMENT_STATUS_FAILED
         if failed and (await self._reconciler.look(app)).serving in (0, record.revision):
+            await self._db.write(lambda c: self._revoke(c, app))
             record = await self.start(app)
             if not record.traffic:
                 return record
@@ -245,11 +248,17 @@ class Lifecycle:
             old, at = records.find(c, app), self._clock()
             if old is None or old.deleting:
                 raise missing_app(app)
-            restart = max(to_micros(at), old.restart + 1) if old.running else 0
+            restart = max(to_micros(at), old.credential + 1) if old.running else 0
             records.put(c, msgspec.structs.replace(old, restart=restart, restart_failure="", updated_at=at))
 
         await self._db.write(job)
         return await self._reconciled(app)
+
+    def _revoke(self, c: Connection, app: AppId) -> None:
+        """The tokens of an app that has no working replica."""
+        if old := records.find(c, app):
+            issued = max(to_micros(self._clock()), old.credential + 1)
+            records.put(c, msgspec.structs.replace(old, issued=issued, revoked_before=issued))
 
     async def _switch(self, app: AppId, running: bool) -> AppRecord:
         user = caller_name(self._settings.user)

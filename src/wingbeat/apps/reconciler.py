@@ -19,8 +19,8 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from wingbeat.apps import addresses, records, specs
-from wingbeat.apps.backend import AppBackend, AppId, BackendUnavailable, Observation, Revision
-from wingbeat.apps.conditions import S, Told, extend, judge, last_served, still_crashes
+from wingbeat.apps.backend import AppBackend, AppId, BackendUnavailable, Observation, ReplicaState, Revision
+from wingbeat.apps.conditions import S, Told, extend, judge, last_served, still_crashes, with_cause
 from wingbeat.apps.keys import Keys
 from wingbeat.apps.policy import violation
 from wingbeat.apps.records import AppRecord
@@ -54,8 +54,20 @@ def _with_restart(record: AppRecord, news: Observation | Told) -> AppRecord:
         done, failure = news.restart.done, news.restart.failure
     else:
         return record
-    ended = record.restart and (done or failure)
-    return msgspec.structs.replace(record, restart=0, restart_failure=failure) if ended else record
+    if not (record.restart and (done or failure)):
+        return record
+    issued = record.issued if failure else record.credential
+    return msgspec.structs.replace(record, restart=0, restart_failure=failure, issued=issued)
+
+
+def _with_revocation(record: AppRecord, news: Observation | Told) -> AppRecord:
+    """The replicas that a restart has replaced need their token to finish their requests."""
+    if record.revoked_before == record.issued or isinstance(news, Told):
+        return record
+    ending = (each.started_at for each in news.replicas if each.state is ReplicaState.DRAINING)
+    if any(started and to_micros(started) < record.issued for started in ending):
+        return record
+    return msgspec.structs.replace(record, revoked_before=record.issued)
 
 
 class AppReconciler:
@@ -240,7 +252,7 @@ class AppReconciler:
 
     async def _revision(self, record: AppRecord) -> Revision:
         """What shall run now. Where other settings of the server make it another thing, it is a new revision."""
-        made = specs.revision(record.id, specs.parse(record.spec), self._settings, label=record.label, known=True)
+        made = self._from_spec(record, record.spec, 0)
         if made.deployment_id != record.deployment_id:
             renewed = await self._db.write(lambda c: self._renew(c, record.id, made.deployment_id))
             record = renewed or record
@@ -268,10 +280,13 @@ class AppReconciler:
         return [old for old in kept if old.number in wanted]
 
     def _other(self, record: AppRecord, old: records.RevisionRecord) -> Revision:
-        made = specs.revision(
-            record.id, specs.parse(old.spec), self._settings, label=record.label, number=old.number, known=True
+        return _with_grant(self._from_spec(record, old.spec, old.number), old.meta)
+
+    def _from_spec(self, record: AppRecord, spec: bytes, number: int) -> Revision:
+        parsed, label, credential = specs.parse(spec), record.label, record.credential
+        return specs.revision(
+            record.id, parsed, self._settings, label=label, number=number, known=True, credential=credential
         )
-        return _with_grant(made, old.meta)
 
     def _renew(self, c: Connection, app: AppId, deployment_id: str) -> AppRecord | None:
         record = records.find(c, app)
@@ -323,7 +338,7 @@ class AppReconciler:
         """The record with what is to be told of it now; itself when that is nothing new."""
         if record.deleting:
             return record
-        record = _with_restart(record, news)
+        record = _with_revocation(_with_restart(record, news), news)
         told = news if isinstance(news, Told) else judge(record.id, record.running, record.revision, news)
         if told.status == S.DEPLOYMENT_STATUS_ACTIVE:
             spec = specs.parse(record.spec)
@@ -339,6 +354,8 @@ class AppReconciler:
             served = news.serving or None
             if last is not None and still_crashes(last, told, record.revision, news):
                 told = Told(last.status, last.substate, last.message, last.note)
+            elif last is not None:
+                told = with_cause(last, told, record.revision)
         conditions = extend(
             record.conditions,
             told,

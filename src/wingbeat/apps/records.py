@@ -24,6 +24,8 @@ MAX_REVISIONS = 50
 
 _RESTART = "wingbeat.dev/restart"
 """A label that exists only in the stored `meta`. It holds `restart` and `restart_failure`."""
+_TOKENS = "wingbeat.dev/tokens"
+"""Another such label, for `issued` and `revoked_before`."""
 
 ONE = "org = ? AND project = ? AND domain = ? AND name = ?"
 _COLUMNS = (
@@ -57,6 +59,19 @@ class AppRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The id of the rolling restart in progress."""
     restart_failure: str = ""
     """Why the last one failed."""
+    issued: int = 0
+    """When the token of its pods was issued, in microseconds: at its creation or its last successful restart."""
+    revoked_before: int = 0
+    """Earlier tokens are invalid. It follows `issued` once the replicas that have one have ended."""
+
+    @property
+    def credential(self) -> int:
+        """The time of issue of the token for new pods."""
+        return max(self.issued, self.restart)
+
+    def accepts(self, credential: str) -> bool:
+        """Whether a token with this `Revision.credential` has not been revoked."""
+        return int(credential or 0) >= self.revoked_before
 
     @property
     def status(self) -> int:
@@ -79,21 +94,23 @@ _decode = msgspec.msgpack.Decoder(list[Condition]).decode
 def _stored_meta(record: AppRecord) -> bytes:
     meta = Meta.FromString(record.meta)
     meta.labels.pop(_RESTART, None)
+    meta.labels[_TOKENS] = f"{record.issued} {record.revoked_before}"
     if record.restart or record.restart_failure:
         meta.labels[_RESTART] = f"{record.restart} {record.restart_failure}"
     return bytes(meta.SerializeToString(deterministic=True))
 
 
-def _split_meta(stored: bytes) -> tuple[bytes, int, str]:
-    if _RESTART.encode() not in stored:
-        return stored, 0, ""
+def _split_meta(stored: bytes) -> tuple[bytes, str, int, int, int]:
+    """Without our labels; then `restart_failure`, `restart`, `issued` and `revoked_before`."""
     meta = Meta.FromString(stored)
-    restart, _, failure = meta.labels.pop(_RESTART, "").partition(" ")
-    return meta.SerializeToString(deterministic=True), int(restart) if restart.isdecimal() else 0, failure
+    id, _, failure = meta.labels.pop(_RESTART, "").partition(" ")
+    numbers = (id, *meta.labels.pop(_TOKENS, "").partition(" ")[::2])
+    restart, issued, revoked_before = (int(text) if text.isdecimal() else 0 for text in numbers)
+    return meta.SerializeToString(deterministic=True), failure, restart, issued, revoked_before
 
 
 def _record(row: Sequence[Any]) -> AppRecord:
-    meta, restart, restart_failure = _split_meta(bytes(row[10]))
+    meta, restart_failure, restart, issued, revoked_before = _split_meta(bytes(row[10]))
     return AppRecord(
         id=AppId(*row[:4]),
         label=row[4],
@@ -111,6 +128,8 @@ def _record(row: Sequence[Any]) -> AppRecord:
         traffic=without_unusable_tags(msgspec.json.decode(row[16], type=tuple[Share, ...]), row[4]),
         restart=restart,
         restart_failure=restart_failure,
+        issued=issued,
+        revoked_before=revoked_before,
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 from urllib.parse import urlsplit
 
@@ -97,6 +97,10 @@ class AppSettings(msgspec.Struct, frozen=True, kw_only=True):
     """With a batch scheduler; see `BatchScheduler.place`."""
     forwarding_headers: str = "keep"
     """For the gateway on a cluster: `strip`, `last` or `keep`, as in the setting `apps_forwarding_headers`."""
+    proof: Callable[[AppId, str, float], str] | None = None
+    """For that gateway; see `Guard.proof`."""
+    is_pod_of: Callable[[str, str], Awaitable[bool]] | None = None
+    """For that gateway; see `Callers.is_pod_of`. Without it, no discovery alias admits anyone."""
 
     def contract_of(self, project: str) -> Contract:
         if self.project_namespace is None:

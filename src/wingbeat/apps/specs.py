@@ -11,6 +11,7 @@ import hashlib
 import math
 import re
 from collections.abc import Sequence
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -78,17 +79,26 @@ def check_name(name: str) -> None:
 
 
 def revision(
-    app: AppId, spec: Any, settings: AppSettings, *, label: str = "", number: int = 0, known: bool = False
+    app: AppId,
+    spec: Any,
+    settings: AppSettings,
+    *,
+    label: str = "",
+    number: int = 0,
+    known: bool = False,
+    credential: int = 0,
 ) -> Revision:
     """What a back end runs for `spec` (a `flyteidl2.app.Spec`). `known`: the app has its custom domain already; where
     the server does not allow that any more, the app goes on without it. Raises InvalidRequest, Unsupported."""
     try:
-        return _revision(app, spec, settings, label, number, known)
+        return _revision(app, spec, settings, label, number, known, credential)
     except (InvalidRequest, Unsupported) as error:
         raise type(error)(f"{error}. Then deploy it again") from None
 
 
-def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: int, known: bool) -> Revision:
+def _revision(
+    app: AppId, spec: Any, settings: AppSettings, label: str, number: int, known: bool, credential: int
+) -> Revision:
     cluster = settings.cluster
     container = _container(app, spec, on_cluster=cluster is not None)
     if not container.argv and cluster is None:
@@ -113,6 +123,15 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
         spec = Spec.FromString(spec.SerializeToString())
         spec.ingress.private = True
     folder = f"{settings.raw_data_prefix.rstrip('/')}/apps/{app.org}/{app.project}/{app.domain}/{app.name}"
+    environment = partial(
+        app_environment,
+        settings.contract_of(app.project),
+        org=app.org,
+        project=app.project,
+        domain=app.domain,
+        name=app.name,
+        variables=container.variables,
+    )
     made = Revision(
         app=app,
         label=label,
@@ -121,14 +140,7 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
         spec=spec.SerializeToString(deterministic=True),
         image=container.image,
         argv=tuple(render(container.argv, {"rawoutputdataprefix": folder})),
-        env=app_environment(
-            settings.contract_of(app.project),
-            org=app.org,
-            project=app.project,
-            domain=app.domain,
-            name=app.name,
-            variables=container.variables,
-        ),
+        env=environment(),
         secrets=_secrets(app, spec.security_context),
         port=port,
         h2c=protocol == "h2c",
@@ -156,6 +168,9 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
     template = {}
     if cluster is not None:
         functional = msgspec.structs.replace(functional, template=cluster.template(functional, spec))
+        if credential:  # It is no part of the hash.
+            issued = str(credential)
+            made = msgspec.structs.replace(made, credential=issued, env=environment(credential=issued))
         template = cluster.template(made, spec)
     return msgspec.structs.replace(
         made,

@@ -47,5 +47,6 @@ class Workloads:
         )
         is_running = self.checks.get(workload.kind)
         if is_running is None or not await is_running(workload):
-            raise Unauthenticated(f"the credential of {name} has expired, because its {workload.kind} has ended")
+            ended = "has ended, or was restarted" if workload.kind == "app" else "has ended"
+            raise Unauthenticated(f"the credential of {name} has expired, because its {workload.kind} {ended}")
         return Principal(name, {workload.project: Role.RUNNER}, workload=True)

@@ -86,7 +86,7 @@ def deployment_result(server: Server, app: dict[str, str], seconds: float | None
     if found["revision"] != revision:
         error = f"revision {revision} of {name} was replaced by revision {found['revision']} before it was ready"
     elif is_changing(found):
-        reason = wait.outage.message if wait.outage else status_text(found)
+        reason = status_text(found) + (f". Since then, {wait.outage.message}" if wait.outage else "")
         error = f"{name} is not ready after {describe_duration(seconds or 0)}: {reason}"
     elif wait.first.get("restarting") and found["restart_failure"]:
         error = f"the new replicas of {name} did not start: {found['restart_failure']}"

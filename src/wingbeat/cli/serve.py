@@ -40,6 +40,8 @@ def serve(**values: Any) -> None:
             Addresses.below(settings.apps_url)
         if settings.apps_gateway_port and not settings.apps_url:
             raise click.UsageError("--apps-gateway-port needs --apps-url, such as https://apps.example.com")
+        if settings.apps_gateway_port and settings.apps_auth == "on" and not settings.apps_guard_image:
+            raise click.UsageError("--apps-gateway-port needs --apps-guard-image, the name of Wingbeat's own image")
         if settings.apps_tls_secret and not (settings.apps_gateway_port and settings.apps_url.startswith("https:")):
             raise click.UsageError("--apps-tls-secret needs --apps-gateway-port, and an --apps-url with https://")
         with checking("--apps-upstream"):

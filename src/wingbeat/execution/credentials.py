@@ -27,7 +27,7 @@ class Workload(msgspec.Struct, frozen=True, array_like=True):
     name: str
     """Of the run, the reusable worker or the app."""
     launch: str = ""
-    """The launch token of a process."""
+    """The launch token of a process, or an app's `Revision.credential`."""
 
     def token(self, key: bytes) -> str:
         return sign(key, PREFIX, msgspec.json.encode(self))

@@ -101,10 +101,17 @@ def _environment(
 
 
 def app_environment(
-    contract: Contract, *, org: str, project: str, domain: str, variables: Mapping[str, str], name: str = ""
+    contract: Contract,
+    *,
+    org: str,
+    project: str,
+    domain: str,
+    variables: Mapping[str, str],
+    name: str = "",
+    credential: str = "",
 ) -> dict[str, str]:
     """The variables of a replica of an app. Reserved ones win over `variables`, the app's own."""
-    return _environment(contract, Workload("app", org, project, domain, name), variables)
+    return _environment(contract, Workload("app", org, project, domain, name, credential), variables)
 
 
 def task_environment(

@@ -77,5 +77,5 @@ def _sources(path: Path) -> dict[str, str]:
     sources: dict[str, str] = {}
     for dots, name in re.findall(r"^from (\.+)([\w.]+) import", source, re.MULTILINE):
         sources |= _sources(path.parents[len(dots) - 1] / f"{name.replace('.', '/')}.py")
-    parts = path.relative_to(Path(__file__).parent).with_suffix("").parts
-    return sources | {".".join(("_wingbeat.sdk", *parts)): source}
+    parts = path.relative_to(Path(__file__).parents[1]).with_suffix("").parts
+    return sources | {".".join(("_wingbeat", *parts)): source}

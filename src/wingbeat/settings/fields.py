@@ -423,6 +423,9 @@ class ServeFields:
     apps_gateway_port: Port = Field(
         0, description="Port of the app gateway, behind the Service `wingbeat-apps`. 0: Knative publishes apps itself."
     )
+    apps_guard_image: str = Field(
+        "", description="With the gateway: Wingbeat's own image, for the proxy in the pods of protected apps."
+    )
     apps_tls_secret: str = Field("", description="TLS Secret with which Kourier serves the gateway's host names.")
     apps_drain_timeout: Seconds = Field(
         10.0, description="Time that a stopping server gives the gateway's requests and streams to finish."
@@ -433,8 +436,8 @@ class ServeFields:
     kueue: Annotated[Names, checked(parse_kueue)] = Field(
         (), description="Queues whose tasks Kueue admits: QUEUE=LOCAL_QUEUE[:WORKLOAD_PRIORITY_CLASS],..."
     )
-    apps_auth: Literal["on", "off"] | None = Field(
-        None, description="Whether the app gateway enforces `requires_auth`. Default: as --auth."
+    apps_auth: Literal["on", "off"] = Field(
+        "on", description="Whether `requires_auth` is enforced, which needs the app gateway. off: all apps are open."
     )
     registry: Repository = Field(
         "", description="Build images, and push them below HOST/PATH (http://... without TLS)."

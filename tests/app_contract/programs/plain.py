@@ -10,6 +10,8 @@ CHOSEN = json.loads(os.environ["APP"])
 
 env = flyte.app.AppEnvironment(
     name=CHOSEN["name"],
+    image=flyte.Image.from_base(CHOSEN["image"]) if "image" in CHOSEN else "auto",
+    requires_auth=CHOSEN.get("requires_auth", True),
     args="python plain_server.py",
     include=["plain_server.py"],
     resources=flyte.Resources(cpu="100m", memory="400Mi"),

@@ -54,7 +54,7 @@ class Cluster:
     async def request(self, method, path, *, query=None, body=None, **_):
         kind, _, name = path.partition("/namespaces/")[2].partition("/")[2].partition("/")
         body = json.loads(json.dumps(body))
-        if (query or {}).get("dryRun"):
+        if (query or {}).get("dryRun") or kind == "secrets":
             return b"{}"
         if method == "GET" and not name:
             return json.dumps({"items": [self.service] if kind == "services" and self.service else []}).encode()

@@ -23,6 +23,7 @@ from wingbeat.apps.recorder import Recorder
 from wingbeat.apps.settings import Addresses
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.execution import Contract
+from wingbeat.execution.discovery import gateway_prefix
 from wingbeat.server.web.application import Application
 from wingbeat.server.web.http import HttpServer
 
@@ -162,6 +163,37 @@ async def test_a_client_cannot_set_the_user_or_steer_the_gateway(serving, make, 
         assert (await client.get("/", headers=closed)).status_code == 401
         probe = await client.get("/", headers=closed | {"k-network-probe": "probe", "k-network-hash": "abc"})
         assert (probe.status_code, probe.headers["k-network-hash"], probe.content) == (200, "abc", b"")
+
+
+async def test_only_an_admitted_request_to_a_guarded_app_gets_a_proof(serving, make, gateway_to, monkeypatch):
+    async def accepted(app):
+        return {"key": "till"}
+
+    monkeypatch.setattr(serving.serving.keys, "accepted", accepted)
+    await serving.deploy("web")
+    await serving.deploy("open", make.spec(security_context=ANONYMOUS))
+    async with running(mirror) as port, gateway_to(port, proof=lambda app, user, _: f"{user} at {app.name}") as client:
+        for name, expected in (("web", "till at web"), ("open", None)):
+            sent = {"host": HOST.replace("web", name), "authorization": "Bearer key", "x-wingbeat-proof": "forged"}
+            assert (await client.get("/", headers=sent)).json()["headers"].get("x-wingbeat-proof") == expected
+
+
+async def test_an_alias_admits_only_the_pods_of_its_projects_namespace(serving, gateway_to):
+    async def is_pod_of(namespace, address):
+        asked.append((namespace, address))
+        return admitted
+
+    asked, contract = [], msgspec.structs.replace(serving.serving.settings.contract, gateway_aliases=True)
+    settings = {"contract": contract, "project_namespace": "of-{}".format, "proof": lambda *_: "nobody's"}
+    await serving.deploy("web")
+    alias = f"{gateway_prefix('default', 'development', b'')}web.of-default.svc.cluster.local"
+    sent = {"host": alias, "x-forwarded-for": "10.1.2.3"}
+    async with running(mirror) as port, gateway_to(port, is_pod_of=is_pod_of, **settings) as client:
+        admitted = False
+        assert (await client.get("/", headers=sent)).status_code == 403
+        admitted = True
+        assert (await client.get("/", headers=sent)).json()["headers"]["x-wingbeat-proof"] == "nobody's"
+    assert asked == [("of-default", "127.0.0.1")] * 2
 
 
 @pytest.mark.parametrize("policy", ["strip", "last", "keep"])

@@ -5,6 +5,7 @@ KNATIVE_SEEDS="100 2000" runs other seeds.
 
 import asyncio
 import contextlib
+import json
 import os
 import random
 
@@ -17,6 +18,7 @@ from tests.support.databases import migrated
 from wingbeat.apps import AppId, Share, reconciler
 from wingbeat.apps.knative import lifecycle, objects, observed_status
 from wingbeat.apps.knative.backend import KnativeBackend
+from wingbeat.apps.knative.protection import Protection
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.apps.lifecycle import Deployment
 from wingbeat.apps.service import AppServing
@@ -61,6 +63,7 @@ class World:
     def __init__(self, seed, db, folder):
         self.rng, self.db, self.folder = random.Random(seed), db, folder
         self.cluster, self.expected = Cluster(), Expected()
+        self.signing_key = b""
         self.states = []
         """Those that were shown since the last command."""
 
@@ -74,6 +77,8 @@ class World:
             for each in filter(None, listed):
                 self.backend.deliver(kind, msgspec.json.encode(each), gone=False)
         vault, chosen = Vault(self.db, self.folder / "secret.key"), settings(cluster=Templates(TemplateSettings()))
+        contract = msgspec.structs.replace(chosen.contract, signing_key=self.signing_key)
+        chosen = msgspec.structs.replace(chosen, contract=contract)
         self.serving = AppServing(self.db, self.backend, projects, vault, chosen)
         await self.serving.reconciler.ready()
         await self.serving.reconciler._take_up()
@@ -226,6 +231,25 @@ async def test_a_start_during_a_stop_leaves_no_pod_without_a_revision(seed, tmp_
         await world.perform("start")
         await world.check_at_rest()
         assert world.cluster.live(old) == []
+
+
+@pytest.mark.parametrize("seed", SEEDS[:6])
+async def test_revisions_without_their_protection_are_replaced_while_they_serve(seed, tmp_path, monkeypatch):
+    async with new_world(seed, tmp_path) as world:
+        world.signing_key, cluster = b"key", world.cluster
+        with monkeypatch.context() as released:
+            released.setattr(Protection, "marked", lambda _, revision: revision)
+            await world.perform("kill")
+            for command in [*[("deploy", "good")] * 3, ("split", (1, 30))][: 4 - seed % 2]:
+                await world.perform(*command)
+                await world.check_at_rest()
+        assert "wbt_" in json.dumps(cluster.revisions)
+        await world.perform("kill")
+        while not await world.advance(1):
+            assert all(any(map(cluster.is_ready, cluster.live(each["revisionName"]))) for each in cluster.route)
+        await world.check_at_rest()
+        assert all(objects.protection_of(each) for each in cluster.revisions.values())
+        assert "wbt_" not in json.dumps([cluster.service, cluster.revisions])
 
 
 FAILED_ROLLOUT = [("deploy", "good"), ("deploy", "crashing"), ("stop", None), ("start", None)]

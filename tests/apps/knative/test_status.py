@@ -6,7 +6,7 @@ import json
 import pytest
 
 from wingbeat.apps.backend import AppId, ReplicaState, RevisionPhase
-from wingbeat.apps.conditions import extend, judge
+from wingbeat.apps.conditions import Status, Told, extend, judge, with_cause
 from wingbeat.apps.knative import objects, observed_status
 from wingbeat.apps.overview import state_of
 from wingbeat.plugins.pod import decode_pod
@@ -47,6 +47,21 @@ def test_a_crash_loop_does_not_pause_while_the_apps_container_runs_and_counts_as
 def test_output_that_the_kubelet_has_cut_begins_with_a_whole_line(restarts, monkeypatch):
     monkeypatch.setitem(CRASH, "terminated", {"exitCode": 1, "message": "x" * 2048 + "\nKeyError: 1"})
     assert status(pod(BACKOFF, restarts))[1].endswith("it exited with code 1:\nKeyError: 1")
+
+
+@pytest.mark.parametrize("stand_in", ["", "revision 1 keeps serving; "])
+def test_a_rollout_that_knative_gives_up_keeps_its_cause(stand_in):
+    cause, late = 'ImagePullBackOff: Back-off pulling image "web:2"', "ProgressDeadlineExceeded: Initial scale"
+    starting = Told(Status.DEPLOYMENT_STATUS_DEPLOYING, message=stand_in)
+    failed, history = Told(Status.DEPLOYMENT_STATUS_FAILED, message=stand_in + late), []
+    for told in (Told(Status.DEPLOYMENT_STATUS_DEPLOYING, message=stand_in + cause), failed, starting, failed):
+        kept = with_cause(history[-1], told, 2) if history else told
+        history = extend(history, kept, dt.datetime.now(dt.UTC), revision=2, deployment_id="")
+    assert (history[-1].note, history[-1].substate) == (
+        f"{stand_in}{late}; until then: {cause}",
+        Status.IMAGE_PULL_ERROR,
+    )
+    assert with_cause(history[-1], failed, 3) == failed
 
 
 def test_a_memory_kill_is_named():

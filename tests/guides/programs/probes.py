@@ -1,5 +1,8 @@
+import json
+import os
 import socket
 import time
+import urllib.request
 
 import flyte
 
@@ -23,3 +26,11 @@ def connects(host: str, port: int) -> bool:
                 return True
         time.sleep(0.5)
     return False
+
+
+@env.task
+def user_seen_by(app: str) -> int:
+    """The length of the name that the app takes this task for."""
+    url = os.environ["INTERNAL_APP_ENDPOINT_PATTERN"].format(app_fqdn=app)
+    with urllib.request.urlopen(urllib.request.Request(url, headers={"X-Flyte-User": "admin"})) as response:
+        return len(json.load(response))

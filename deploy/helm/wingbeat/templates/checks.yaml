@@ -4,7 +4,7 @@
 {{- $auth := (and $serve .Values.auth) }}
 {{- $projectsByDefault := (and $auth (eq (or (and .Values.projects (toRawJson .Values.projects.enabled)) "") "null")) }}
 {{- $projects := (or $projectsByDefault (and .Values.projects .Values.projects.enabled)) }}
-{{- $gateway := (and (and $serve .Values.appsUrl) (ternary .Values.appsGateway (or $auth $projects) (not (eq (toRawJson .Values.appsGateway) "null")))) }}
+{{- $gateway := (and (and $serve .Values.appsUrl) (or (eq (toRawJson .Values.appsGateway) "null") .Values.appsGateway)) }}
 {{- $disk := (and $serve (or (not .Values.databaseSecret) .Values.persistence.keep)) }}
 {{- $replicas := (int (ternary .Values.replicas (ternary 2 1 (not $disk)) (not (eq (toRawJson .Values.replicas) "null")))) }}
 {{- $taskAccount := (or .Values.taskServiceAccount.name (ternary "" "wingbeat-tasks" (not .Values.taskServiceAccount.annotations))) }}
@@ -16,7 +16,7 @@
 {{- if (and (not $serve) (or (or .Values.ingress.enabled .Values.appsUrl) .Values.databaseSecret)) }}{{ fail "an Ingress, apps and a database need `mode: serve` (--serve)" }}{{ end }}
 {{- if (and $disk (gt $replicas 1)) }}{{ fail "several replicas need PostgreSQL and no volume: set `databaseSecret` (--database-secret)" }}{{ end }}
 {{- if (and (gt (int .Values.webhookPort) 8079) (gt 8100 (int .Values.webhookPort))) }}{{ fail "`webhookPort` must be outside 8080 to 8099, where Wingbeat's other ports are" }}{{ end }}
-{{- if (and .Values.appsTlsSecret (not (and $gateway (hasPrefix "https:" .Values.appsUrl)))) }}{{ fail "`appsTlsSecret` needs an `appsUrl` that starts with https://, and `auth` or `appsGateway`" }}{{ end }}
+{{- if (and .Values.appsTlsSecret (not (and $gateway (hasPrefix "https:" .Values.appsUrl)))) }}{{ fail "`appsTlsSecret` needs an `appsUrl` that starts with https://, and the gateway" }}{{ end }}
 {{- if (and .Values.registry (not $serve)) }}{{ fail "`registry` needs `mode: serve` (--serve)" }}{{ end }}
 {{- if (and .Values.registrySecret (not .Values.registry)) }}{{ fail "`registrySecret` needs `registry`" }}{{ end }}
 {{- if (and .Values.registry (not .Values.builds.image)) }}{{ fail "set `builds.image`, built from deploy/builder.Containerfile" }}{{ end }}

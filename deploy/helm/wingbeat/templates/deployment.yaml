@@ -4,7 +4,7 @@
 {{- $auth := (and $serve .Values.auth) }}
 {{- $projectsByDefault := (and $auth (eq (or (and .Values.projects (toRawJson .Values.projects.enabled)) "") "null")) }}
 {{- $projects := (or $projectsByDefault (and .Values.projects .Values.projects.enabled)) }}
-{{- $gateway := (and (and $serve .Values.appsUrl) (ternary .Values.appsGateway (or $auth $projects) (not (eq (toRawJson .Values.appsGateway) "null")))) }}
+{{- $gateway := (and (and $serve .Values.appsUrl) (or (eq (toRawJson .Values.appsGateway) "null") .Values.appsGateway)) }}
 {{- $disk := (and $serve (or (not .Values.databaseSecret) .Values.persistence.keep)) }}
 {{- $replicas := (int (ternary .Values.replicas (ternary 2 1 (not $disk)) (not (eq (toRawJson .Values.replicas) "null")))) }}
 {{- $taskAccount := (or .Values.taskServiceAccount.name (ternary "" "wingbeat-tasks" (not .Values.taskServiceAccount.annotations))) }}
@@ -332,6 +332,12 @@ spec:
             {{- if $gateway }}
             - name: "WINGBEAT_APPS_GATEWAY_PORT"
               value: "8093"
+            {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_APPS_GUARD_IMAGE\"" $env)) }}
+            {{- if $gateway }}
+            - name: "WINGBEAT_APPS_GUARD_IMAGE"
+              value: {{ toJson .Values.image }}
             {{- end }}
             {{- end }}
             {{- if (not (contains "\"name\":\"WINGBEAT_APPS_DRAIN_TIMEOUT\"" $env)) }}

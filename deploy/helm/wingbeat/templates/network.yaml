@@ -4,7 +4,7 @@
 {{- $auth := (and $serve .Values.auth) }}
 {{- $projectsByDefault := (and $auth (eq (or (and .Values.projects (toRawJson .Values.projects.enabled)) "") "null")) }}
 {{- $projects := (or $projectsByDefault (and .Values.projects .Values.projects.enabled)) }}
-{{- $gateway := (and (and $serve .Values.appsUrl) (ternary .Values.appsGateway (or $auth $projects) (not (eq (toRawJson .Values.appsGateway) "null")))) }}
+{{- $gateway := (and (and $serve .Values.appsUrl) (or (eq (toRawJson .Values.appsGateway) "null") .Values.appsGateway)) }}
 {{- $buildNamespace := (or (and .Values.registry .Values.builds.existingNamespace) (printf "%s-builds" .Release.Namespace)) }}
 {{- if $serve }}
 ---

@@ -1,7 +1,7 @@
 """The gateway's check of each request: which app it is for, whether it may pass, and where it goes.
 
 It needs only the database and DNS, and outlasts outages of both. So every replica serves apps, whether or not it leads
-or can reach the API server.
+or can reach the API server. Only a call to a discovery alias also needs that, the first time that its pod calls.
 """
 
 from __future__ import annotations
@@ -23,10 +23,12 @@ import msgspec
 from wingbeat.apps import access, keys, records, specs
 from wingbeat.apps.addresses import find_owner
 from wingbeat.apps.backend import AppId, Timeouts
+from wingbeat.apps.conditions import last_served
 from wingbeat.apps.editors import LABEL_PREFIX, Editors, Session, run_of
 from wingbeat.apps.knative.editors import HEADER as EDITOR_HEADER
 from wingbeat.apps.knative.ext_authz import ADDRESS, TARGET, Request
 from wingbeat.apps.knative.gateway import PREFLIGHT, PROTOCOL
+from wingbeat.apps.knative.guard import PROOF
 from wingbeat.apps.knative.ingress import MOVED
 from wingbeat.apps.local.envoy.parts import Target
 from wingbeat.apps.local.forward_auth import CALLER_TOKEN, UNAVAILABLE, AuthRequest, AuthResponse
@@ -35,6 +37,7 @@ from wingbeat.apps.local.wording import KEY_HEADER, NOBODY
 from wingbeat.apps.names import tag_label
 from wingbeat.apps.settings import AppSettings
 from wingbeat.database import Connection, Database, DatabaseUnavailable
+from wingbeat.kubernetes import ApiError, Unreachable
 
 CACHE_SECONDS = 1.0
 """How long a change goes unnoticed if its notification is lost."""
@@ -61,6 +64,10 @@ class _Target(msgspec.Struct, frozen=True):
     """With a namespace per project: `host` in that namespace."""
     counted_as: str = ""
     """The value of `TARGET`. Without a tag, Knative chooses the revision, which is then 0."""
+    guarded: bool = False
+    """A revision that may get the request requires the gateway's proof."""
+    callers_in: str = ""
+    """For a discovery alias: the namespace whose pods may use it."""
 
 
 class Admission:
@@ -96,8 +103,19 @@ class Admission:
             return AuthResponse(503, UNAVAILABLE)
         if target is None:
             return AuthResponse(404, NOBODY)
-        response = await self._admit(request, target, authority)
+        response = await self._refuse_stranger(request, target) or await self._admit(request, target, authority)
         return msgspec.structs.replace(response, headers=response.headers | {TARGET: target.counted_as})
+
+    async def _refuse_stranger(self, request: Request, target: _Target) -> AuthResponse | None:
+        if not (namespace := target.callers_in):
+            return None
+        try:
+            if self._settings.is_pod_of and await self._settings.is_pod_of(namespace, request.client):
+                return None
+        except (ApiError, Unreachable):
+            return AuthResponse(503, "The gateway cannot ask the API server which pod calls.\n", {"retry-after": "5"})
+        text = f"This address is for the pods of namespace {namespace}, and {request.client} is none of them.\n"
+        return AuthResponse(403, text)
 
     async def _admit(self, request: Request, target: _Target, authority: str) -> AuthResponse:
         sent = request.headers
@@ -135,6 +153,8 @@ class Admission:
         changes |= _forwarding_changes(sent, self._settings.forwarding_headers)
         if PREFLIGHT in sent and not preflight:
             changes[PREFLIGHT] = ""
+        if self._settings.proof and target.guarded:
+            changes[PROOF] = self._settings.proof(target.app, user, target.timeout)
         endless = _is_stream(sent) and not preflight
         if sent.get("upgrade", "").lower() == "websocket" and "sec-websocket-key" not in sent:
             # A WebSocket that began on HTTP/2 (RFC 8441) has no key, and the app's HTTP/1.1 handshake requires one.
@@ -202,9 +222,12 @@ class Admission:
             for contract in (self._settings.contract, self._settings.contract_of(record.id.project))
         )
         h2c, timeout = specs.speaks_h2c(record.id, spec), timeout or Timeouts().request
-        target = partial(_Target, counted_as=Target(record.id, tagged).name)
-        if alias:  # Only the app's own project knows this name.
-            return target(record.id, now, None, h2c, timeout)
+        earlier = {last_served(record.conditions), *(share.revision for share in record.traffic)} - {0, record.revision}
+        guarded = protected or spec.ingress.private or bool(earlier)
+        target = partial(_Target, counted_as=Target(record.id, tagged).name, guarded=guarded)
+        if alias:
+            namespace = self._settings.contract_of(record.id.project).apps_namespace
+            return target(record.id, now, None, h2c, timeout, callers_in=namespace)
         accepted = await self._keys.accepted(record.id) if protected else None
         delegate = specs.acts_as_caller(record.id, spec)
         preflights = specs.admits_preflights(record.id, spec)

@@ -26,11 +26,12 @@ from wingbeat.apps.backend import (
     RevisionStatus,
 )
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative import ingress, launch, logs, objects, restarts, routing
+from wingbeat.apps.knative import credentials, ingress, logs, objects, restarts, routing
 from wingbeat.apps.knative.addresses import AppAddresses
 from wingbeat.apps.knative.lifecycle import Observed, Plan, plan
 from wingbeat.apps.knative.objects import PODS, REVISIONS, SERVICES, Object
 from wingbeat.apps.knative.parts import Parts
+from wingbeat.apps.knative.protection import Protection
 from wingbeat.apps.knative.refusals import maximum_timeout, refusal
 from wingbeat.apps.knative.statistics import PodStatistics
 from wingbeat.apps.knative.template import Json
@@ -70,6 +71,7 @@ class KnativeBackend:
         self.recorder = recorder or Recorder()
         self._statistics = PodStatistics(client, namespace, self.recorder)
         self._gateway = gateway
+        self._protection = Protection(gateway.guard if gateway else None, strict=bool(gateway and gateway.namespace))
         self.addresses = AppAddresses(client, namespace, gateway, self._part_changed)
         self._ingresses = self.addresses.ingresses
         self._ingress_problem = ingress_problem
@@ -141,7 +143,7 @@ class KnativeBackend:
     async def check(self, revision: Revision) -> None:
         """Has the cluster judge the Service without keeping it."""
         try:
-            await self._dry_run(msgspec.structs.replace(revision, template=launch.template(revision, {})))
+            await self._dry_run(revision)
             if self._gateway:
                 ingress.check_hosts(revision)
             else:
@@ -201,7 +203,7 @@ class KnativeBackend:
             await self._withdraw(revision)
         if self._gateway:
             revision = _with_stream_timeouts(revision, await self._stream_seconds(revision))
-        self._wanted[app] = revision
+        self._wanted[app] = revision = self._protection.marked(revision)
         step = self._plan(app, revision, revision.label)
         assert step.template is not None
         try:
@@ -252,7 +254,7 @@ class KnativeBackend:
             await self._patch(old.metadata.name, {"metadata": {"labels": {objects.VISIBILITY: objects.PRIVATE}}})
 
     async def _dry_run(self, revision: Revision) -> None:
-        body = objects.service(_placeholder(revision), self._namespace, [], gateway=bool(self._gateway))
+        body = self._service(self._protection.marked(_placeholder(revision)), Plan(), {})
         await self._client.request("POST", SERVICES.path(self._namespace), query={"dryRun": "All"}, body=body)
 
     async def _stream_seconds(self, revision: Revision) -> int:
@@ -272,7 +274,7 @@ class KnativeBackend:
         labels = current.get("metadata", {}).get("labels", {})
         if not step.replaces and labels.get(objects.NUMBER) != str(source.number):
             current = {}
-        template = launch.template(source, current)
+        template = self._protection.template(source, current)
         launched = msgspec.structs.replace(revision, template=template, number=source.number, h2c=source.h2c)
         return objects.service(launched, self._namespace, step.traffic, gateway=bool(self._gateway))
 
@@ -284,18 +286,26 @@ class KnativeBackend:
         except ApiError as error:
             if error.status != 404:
                 raise
+            await self._write_secret(revision, "")
             wanted = self._service(revision, step, {})
             created = await self._client.request("POST", SERVICES.path(self._namespace), body=wanted)
-            return objects.decode(created).metadata.uid
+            await self._write_secret(revision, uid := objects.decode(created).metadata.uid)
+            return uid
         if objects.owner(old["metadata"].get("annotations") or {}) != revision.app:
             self._refuse(
                 revision, f"Service {name!r} already exists in the cluster and does not belong to this app; delete it"
             )
             return ""
+        await self._write_secret(revision, old["metadata"]["uid"])
         body = objects.replaced(old, self._service(revision, step, old["spec"]["template"]))
         if body is not None:
             await self._client.request("PUT", self._path(name), body=body)
         return str(old["metadata"]["uid"])
+
+    async def _write_secret(self, revision: Revision, owner: str) -> None:
+        """Before any pod needs it, also one of a restart."""
+        if values := self._protection.secret_values(revision):
+            await credentials.write(self._client, self._namespace, revision.label, values, owner)
 
     def _refuse(self, revision: Revision, why: str) -> None:
         status = RevisionStatus(number=revision.number, phase=RevisionPhase.FAILED, reason="Refused", message=why)

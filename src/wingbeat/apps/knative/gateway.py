@@ -17,6 +17,7 @@ from pathlib import Path
 import structlog
 
 from wingbeat.apps.knative.ext_authz import ADDRESS, TARGET
+from wingbeat.apps.knative.guard import PROOF
 from wingbeat.apps.local.envoy.admin import AdminError
 from wingbeat.apps.local.envoy.bootstrap import ADMIN_SOCKET, RUNTIME
 from wingbeat.apps.local.envoy.filter import preflight_filter
@@ -38,7 +39,7 @@ WORKERS = 2
 COVERAGE = "Only requests through the gateway of this server replica are counted, not calls inside the cluster."
 _AUTHZ = "envoy.filters.http.ext_authz"
 _ACTIVE = "downstream_rq_active"
-_STRIPPED = f"{RESERVED}|{PROTOCOL}|{PREFLIGHT}|x-envoy-.*"
+_STRIPPED = f"{RESERVED}|{PROTOCOL}|{PREFLIGHT}|{PROOF}|x-envoy-.*"
 _MARK_PREFLIGHT = preflight_filter(
     "mark_preflight",
     f"""
@@ -51,7 +52,7 @@ _REDUCE_PREFLIGHT = preflight_filter(
     "reduce_preflight",
     f"""
     function envoy_on_request(handle)
-      local own = "{PROTOCOL} k-original-host x-envoy-upstream-rq-timeout-ms"
+      local own = "{PROTOCOL} {PROOF} k-original-host x-envoy-upstream-rq-timeout-ms"
       if handle:headers():get("{PREFLIGHT}") then preflight.reduce_request(handle, own) end
     end
     function envoy_on_response(handle) preflight.reduce_response(handle) end

@@ -16,6 +16,7 @@ import msgspec
 from wingbeat.apps.backend import Revision
 from wingbeat.apps.knative import objects
 from wingbeat.apps.knative.certificates import copy_name
+from wingbeat.apps.knative.guard import Guard
 from wingbeat.apps.knative.objects import INGRESSES as INGRESSES
 from wingbeat.apps.knative.objects import KOURIER, SERVICES, Object
 from wingbeat.apps.knative.template import Json
@@ -42,6 +43,8 @@ class Gateway(msgspec.Struct, frozen=True):
     """The gateway's own, if the apps are in another. Knative wants an Ingress beside its backend."""
     alias_key: bytes = b""
     """With `namespace`: see `gateway_prefix`."""
+    guard: Guard | None = None
+    """None where `requires_auth` is not enforced."""
 
     def hosts(self, revision: Revision) -> list[str]:
         """The app's public host names, its own first."""

@@ -89,6 +89,13 @@ def template(revision: Revision, current: Json) -> Json:
     return result
 
 
+def without_programs(current: Json) -> Json:
+    """A stand-in for the template `current`, from which `template` takes over nothing but its role."""
+    before = current.get("metadata") or {}
+    role = (before.get("annotations") or {}).get(INIT, "first")
+    return {"metadata": {"labels": before.get("labels"), "annotations": {INIT: role}}, "spec": {"containers": []}}
+
+
 def drain_seconds(request: float, grace: float) -> float:
     """How long SIGTERM waits for open requests: the request timeout, if the app can then still exit within `grace`.
     Knative takes that from the template's timeout."""

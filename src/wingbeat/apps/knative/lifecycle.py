@@ -13,6 +13,7 @@ then outlive their ReplicaSet, and are deleted with a short grace period when no
 Invariants:
 
 - A stopped app has no revision that can run its code, once `Plan.status.stopping` is false.
+- A revision with another protection than it should have is made again, and deleted once it has no route.
 - Only a revision that has answered is given traffic.
 - The revision of the current template is never deleted.
 - A plan depends on no earlier one. It may be applied in part or twice, and from a view that lags behind the cluster.
@@ -27,7 +28,7 @@ from msgspec.structs import replace
 
 from wingbeat.apps.backend import AppId, Observation, Revision, RevisionPhase
 from wingbeat.apps.knative import observed_status, restarts
-from wingbeat.apps.knative.objects import GRACE, INITIAL, Object
+from wingbeat.apps.knative.objects import GRACE, INITIAL, Object, protection_of
 from wingbeat.apps.knative.template import Json
 from wingbeat.plugins.pod import Pod
 
@@ -73,7 +74,8 @@ def plan(app: AppId, wanted: Revision | None, observed: Observed) -> Plan:
     own = [each for each in revisions if _is_usable(each, wanted)]
     answered = {each.number: each for each in own if service.routes_to(each) or each.is_ready}
     needed = _needed(wanted, answered)
-    latest = {each.number: each for each in own}
+    protection = {number: protection_of(each.template) for number, each in needed.items()}
+    latest = {each.number: each for each in own if each.protection == protection.get(each.number, each.protection)}
     template = _next_template(wanted, needed, latest, answered, observed.pods)
     traffic = _traffic(wanted, answered)
     in_use = {latest[number].metadata.name for number in needed if number in latest}
@@ -84,7 +86,7 @@ def plan(app: AppId, wanted: Revision | None, observed: Observed) -> Plan:
         template=template,
         replaces=bool(answered),
         traffic=traffic,
-        delete=tuple(each.metadata.name for each in revisions[:-1] if _is_left_over(each, service, in_use)),
+        delete=tuple(each.metadata.name for each in revisions[:-1] if _is_left_over(each, service, in_use, wanted)),
         marks=restarts.marks(wanted.restart, service, own, observed.pods),
         grace=_shorter_grace(observed.pods, stopped=False),
         status=_awaiting_shares(status, wanted, service, latest, observed.pods),
@@ -170,12 +172,14 @@ def _traffic(wanted: Revision, answered: dict[int, Object]) -> list[Json]:
     return [*targets, {"revisionName": answered[main].metadata.name, "percent": rest}]
 
 
-def _is_left_over(revision: Object, service: Object, in_use: set[str]) -> bool:
-    """Knative keeps the pods of a revision that never had a route. One that has served it drains and scales down."""
+def _is_left_over(revision: Object, service: Object, in_use: set[str], wanted: Revision) -> bool:
+    """Knative keeps the pods of a revision that never had a route. One that has served it drains and scales down,
+    but any pod could wake it through the activator, so it stays only with the protection of the newest."""
     if revision.metadata.name in in_use or service.routes_to(revision) or not (revision.number or revision.is_stop):
         return False
     never_ran = revision.is_stop or revision.metadata.annotations.get(INITIAL) == "0"
-    return never_ran or not revision.is_ready or not revision.was_routed
+    exposed = protection_of(wanted.template) not in ("", revision.protection)
+    return exposed or never_ran or not revision.is_ready or not revision.was_routed
 
 
 def _shorter_grace(pods: Sequence[Pod], *, stopped: bool) -> dict[str, int]:

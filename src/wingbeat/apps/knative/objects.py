@@ -45,6 +45,8 @@ GRACE = "wingbeat.dev/grace-period"
 """On a pod: the seconds that it has to terminate."""
 STARTED = "wingbeat.dev/started"
 """On a template. It changes at a start, to make Knative create a revision if the stop left the template as it was."""
+PROTECTION = "wingbeat.dev/protection"
+"""On a template and its revision: whether its credentials are in a Secret, and which guard its pods have."""
 STOP = "wingbeat.dev/stop"
 """A label of the template that a stop writes, and of its revision."""
 NO_ACCOUNT = "wingbeat-app-is-stopped"
@@ -109,6 +111,10 @@ def with_stream_timeout(template: Json, revision: Revision, seconds: int) -> Jso
         "metadata": {**metadata, "annotations": {**(metadata.get("annotations") or {}), GRACE: str(request or "")}},
         "spec": {**spec, "timeoutSeconds": max(request, seconds), "responseStartTimeoutSeconds": first_byte},
     }
+
+
+def protection_of(template: Json) -> str:
+    return str(((template.get("metadata") or {}).get("annotations") or {}).get(PROTECTION, ""))
 
 
 def replaced(old: Json, new: Json) -> Json | None:
@@ -242,6 +248,10 @@ class Object(_Part, frozen=True):
     def is_stop(self) -> bool:
         """Whether a revision is that of a stop."""
         return STOP in self.metadata.labels
+
+    @property
+    def protection(self) -> str:
+        return self.metadata.annotations.get(PROTECTION, "")
 
     @property
     def is_ready(self) -> bool:

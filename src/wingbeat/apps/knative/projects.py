@@ -192,7 +192,9 @@ class ProjectApps:
 def _with_bucket_key(revision: Revision, keys: PodKeys) -> Revision:
     """It is no part of a revision's hash, because it depends on the namespace."""
     app, template = revision.app, copy.deepcopy(revision.template)
-    keys.give(template["spec"], Holder(Workload("app", app.org, app.project, app.domain, app.name)))
+    keys.give(
+        template["spec"], Holder(Workload("app", app.org, app.project, app.domain, app.name, revision.credential))
+    )
     for container in template["spec"]["containers"]:
         part = "command" if container.get("command") else "args"
         if (container.get(part) or [""])[0] == "fserve":

@@ -26,9 +26,10 @@ _REPLACE, _AND_REPLY = 1, 2
 _ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
 _PIDFD_OPEN, _PIDFD_GETFD = 434, 438
 _ARCHITECTURES = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
+_CALLS = ("seccomp", "bind", "listen", "connect", "accept", "accept4", "setsockopt")
 _NUMBERS = {
-    "x86_64": {"seccomp": 317, "bind": 49, "listen": 50, "connect": 42, "accept": 43, "accept4": 288},
-    "aarch64": {"seccomp": 277, "bind": 200, "listen": 201, "connect": 203, "accept": 202, "accept4": 242},
+    "x86_64": dict(zip(_CALLS, (317, 49, 50, 42, 43, 288, 54))),  # noqa: B905 (an app's image may have Python 3.9)
+    "aarch64": dict(zip(_CALLS, (277, 200, 201, 203, 202, 242, 208))),  # noqa: B905
 }
 
 
@@ -68,13 +69,16 @@ class Call(NamedTuple):
         fcntl.ioctl(self.listener, _ADD_DESCRIPTOR, struct.pack("Q4I", self.id, _AND_REPLY, ours, 0, flags))
 
 
-def _program(architecture: int, *calls: int) -> bytes:
-    """Filter code: notify of these system calls, allow all others."""
+def _program(architecture: int, calls: list[int], setsockopt: int) -> bytes:
+    """Filter code: notify of these system calls, allow all others. Of `setsockopt`, which servers call for each
+    connection, only those with the level of IPv6 count."""
     load, equal, answer = 0x20, 0x15, 0x06
-    count = len(calls)
+    others = [call for call in calls if call != setsockopt]
+    by_level = [(equal, 0, 2, setsockopt), (load, 0, 0, 24), (equal, 1, 0, socket.IPPROTO_IPV6)] * (setsockopt in calls)
+    count = len(others) + len(by_level)
     code = [(load, 0, 0, 4), (equal, 0, count + 1, architecture), (load, 0, 0, 0)]
-    code += [(equal, count - at, 0, call) for at, call in enumerate(calls)]
-    code += [(answer, 0, 0, _ALLOW), (answer, 0, 0, _NOTIFY)]
+    code += [(equal, count - at, 0, call) for at, call in enumerate(others)]
+    code += [*by_level, (answer, 0, 0, _ALLOW), (answer, 0, 0, _NOTIFY)]
     return b"".join(struct.pack("HBBI", *line) for line in code)
 
 
@@ -92,7 +96,7 @@ def install(*names: str, interruptible: bool = False) -> int:
         raise OSError(errno.ENOSYS, f"not supported on {machine}")
     numbers = _NUMBERS[machine]
     libc = ctypes.CDLL(None, use_errno=True)
-    code = _program(_ARCHITECTURES[machine], *(numbers[name] for name in names))
+    code = _program(_ARCHITECTURES[machine], [numbers[name] for name in names], numbers["setsockopt"])
     memory = ctypes.create_string_buffer(code, len(code))
     program = _Program(len(code) // 8, ctypes.addressof(memory))
     if libc.prctl(_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:

@@ -12,7 +12,9 @@ from wingbeat.apps.editors import Editors
 from wingbeat.apps.knative import gateway
 from wingbeat.apps.knative.admission import Admission
 from wingbeat.apps.knative.backend import KnativeBackend
+from wingbeat.apps.knative.callers import Callers
 from wingbeat.apps.knative.ext_authz import Authorization
+from wingbeat.apps.knative.guard import Guard
 from wingbeat.apps.knative.ingress import Gateway
 from wingbeat.apps.knative.projects import ProjectApps
 from wingbeat.apps.knative.template import Templates, TemplateSettings
@@ -86,13 +88,15 @@ def cluster_apps(
     addresses = Addresses.below(url)
     server, through_gateway = settings.namespace, bool(settings.apps_gateway_port)
     gateway_of = partial(Gateway, addresses.base_domain, settings.apps_tls_secret)
+    enforced = settings.apps_auth == "on"
+    guard = Guard(settings.apps_guard_image, control.vault.derive("app guards")) if enforced else None
     recorder = Recorder()
     recorder.coverage = "Requests are counted only with the app gateway."
 
     def backend_of(namespace: str) -> KnativeBackend:
         if not through_gateway:
             return KnativeBackend(client, namespace, _no_gateway, recorder=recorder)
-        own = gateway_of("" if namespace == server else server, signing_key)
+        own = gateway_of("" if namespace == server else server, signing_key, guard)
         return KnativeBackend(client, namespace, gateway=own, recorder=recorder)
 
     home = backend_of(server)
@@ -116,7 +120,9 @@ def cluster_apps(
             addresses=addresses,
             raw_data_prefix=raw_data_prefix,
             user=process_user(),
-            requires_auth=settings.apps_auth == "on" or (settings.apps_auth is None and settings.auth),
+            requires_auth=enforced,
+            proof=guard.proof if guard else None,
+            is_pod_of=Callers(client).is_pod_of,
             forwarding_headers=settings.apps_forwarding_headers,
             own_names=tuple(filter(None, (urlsplit(each).hostname for each in own_urls))),
             custom_domains=settings.apps_own_domains,

@@ -26,7 +26,7 @@ def workload_checks(
     async def app(workload: Workload) -> bool:
         id = AppId(workload.org, workload.project, workload.domain, workload.name)
         record = await database.read(lambda c: records.find(c, id))
-        return record is not None and record.running and not record.deleting
+        return record is not None and record.running and not record.deleting and record.accepts(workload.launch)
 
     seen: dict[str, float] = {}
     """When each pod was last found, oldest first."""

@@ -141,6 +141,7 @@ def _built_in_variables() -> list[Any]:
         _variable("TLS_KEY", f"{_TLS_FOLDER}/tls.key", _CERTIFICATE),
         _variable("METRICS_PORT", str(HEALTH_PORT), SERVE & MONITORING),
         _variable("APPS_GATEWAY_PORT", str(GATEWAY_PORT), GATEWAY),
+        _variable("APPS_GUARD_IMAGE", value("image"), GATEWAY),
         _variable("APPS_DRAIN_TIMEOUT", text("%d", _DRAIN), GATEWAY),
         When(SERVE, {"name": "WINGBEAT_DATABASE", "valueFrom": {"secretKeyRef": database}}),
     ]

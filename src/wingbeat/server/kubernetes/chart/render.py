@@ -69,7 +69,7 @@ REFUSED = (
     ),
     (
         value("appsTlsSecret") & ~(GATEWAY & call("hasPrefix", "https:", value("appsUrl"))),
-        "`appsTlsSecret` needs an `appsUrl` that starts with https://, and `auth` or `appsGateway`",
+        "`appsTlsSecret` needs an `appsUrl` that starts with https://, and the gateway",
     ),
     (value("registry") & ~SERVE, "`registry` needs `mode: serve` (--serve)"),
     (value("registrySecret") & ~value("registry"), "`registrySecret` needs `registry`"),

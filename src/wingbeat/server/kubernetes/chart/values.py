@@ -195,7 +195,7 @@ class Values(_Section, frozen=True):
         int, Meta(ge=1024, le=65535), _doc("Where the API server calls the secrets webhook. Private GKE: 10250.")
     ] = 9443
     apps_gateway: Annotated[
-        bool | None, _doc("serve: route `appsUrl` through Wingbeat, which enforces requires_auth. Default: as `auth`.")
+        bool | None, _doc("serve: route `appsUrl` through Wingbeat, which enforces requires_auth. Default: true.")
     ] = None
     apps_tls_secret: Annotated[Name, _doc("serve: a kubernetes.io/tls Secret for all host names of apps.")] = ""
     registry: Annotated[Repository, _doc("serve: build task images, and push them below HOST/PATH.")] = ""

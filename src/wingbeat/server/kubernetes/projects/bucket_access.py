@@ -72,7 +72,7 @@ class PodAccess:
         record = await self._database.read(lambda connection: records.find(connection, _app_id(workload)))
         if record is None or record.status == Status.DEPLOYMENT_STATUS_STOPPED:
             return False
-        return record.deleting or not record.running
+        return record.accepts(workload.launch) and (record.deleting or not record.running)
 
 
 def _app_id(workload: Workload) -> AppId:
