@@ -157,9 +157,12 @@ def test_an_app_that_needs_authentication_is_private_without_a_queue_or_namespac
         assert "There is no queue 'gpus'" in apps.serve("typo", check=False, queue="gpus").flat
         apps.serve("local")
         apps.serve("closed", queue="cpu", replicas=(2, 2))
-        assert apps.get("local", "/call?name=closed") == ["closed", "closed"]
-        assert apps.get("closed", "/call?name=local") == ["local", "local"]
+        assert apps.get("local", "/call?name=closed") == ["closed", "local"]
+        assert apps.get("closed", "/call?name=local") == ["local", "closed"]
         assert "other users of this node can reach" not in server.wingbeat("apps", "logs", "closed").flat
+        for host in ("login", apps.get("closed")["node"]):
+            found = as_another_user(ml_cluster, host, "/who")
+            assert len(found["ports"]) >= 3 and not [each for each in found["answers"] if '"job"' in each], found
 
 
 def test_an_app_that_listens_on_another_port_shows_it(apps):

@@ -54,9 +54,7 @@ def _script(ingress: Ingress, code: str) -> str:
 
 def app_filter(ingress: Ingress) -> Json:
     script = _script(ingress, _PREFLIGHT + Path(__file__).with_name("filter.lua").read_text())
-    # Envoy starts a coroutine for each function that a script has.
-    sources = {"apps": {"inline_string": script}, "requests": {"inline_string": f"{script}\nenvoy_on_response = nil"}}
-    config = typed("extensions.filters.http.lua.v3.Lua", source_codes=sources)
+    config = typed("extensions.filters.http.lua.v3.Lua", source_codes={"apps": {"inline_string": script}})
     return {"name": NAME, "typed_config": config, "disabled": True}
 
 
@@ -88,8 +86,7 @@ def preflight_filter(name: str, code: str) -> Json:
 
 def _told(context: Json) -> Json:
     """The part of a route that applies it."""
-    script = "apps" if context.keys() & {"prefix", "app", "sticky", "preflights"} else "requests"
-    route = typed("extensions.filters.http.lua.v3.LuaPerRoute", name=script, filter_context=context)
+    route = typed("extensions.filters.http.lua.v3.LuaPerRoute", name="apps", filter_context=context)
     return {"typed_per_filter_config": {NAME: route}}
 
 
