@@ -21,6 +21,7 @@ from wingbeat.apps import Revision, RevisionPhase, Share
 from wingbeat.apps.backend import Timeouts
 from wingbeat.apps.knative import ingress, objects, routing
 from wingbeat.apps.knative.backend import KnativeBackend
+from wingbeat.apps.knative.guard import Guard
 from wingbeat.apps.knative.certificates import copy_name
 from wingbeat.apps.knative.objects import PODS, REVISIONS, SERVICES
 from wingbeat.apps.knative.template import Templates, TemplateSettings
@@ -94,6 +95,34 @@ async def refusal(backend: KnativeBackend, wanted: Revision) -> str:
     except InvalidRequest as error:
         return str(error)
     return ""
+
+
+PROBED = {
+    "name": "app",
+    "image": "dev.local/greeter:1",
+    "command": ["serve"],
+    "startupProbe": {"tcpSocket": {"port": 8080}},
+    "readinessProbe": {"grpc": {"port": 8080}},
+    "livenessProbe": {"httpGet": {"path": "/alive"}},
+}
+
+
+@pytest.mark.parametrize(
+    ("argv", "spec"),
+    [
+        (("fserve",), {}),
+        (("serve",), {"container": {"image": "dev.local/greeter:1", "command": ["serve"]}}),
+        ((), {}),
+        (("serve",), {"pod": {"podSpec": {"containers": [PROBED, {"name": "helper", "image": "dev.local/other:1"}]}}}),
+    ],
+    ids=["fserve", "own command", "entry point", "pod template"],
+)
+async def test_knative_accepts_the_guard_of_each_kind_of_app(client, namespace, knative_controller, argv, spec):
+    gateway = ingress.Gateway(DOMAIN, namespace="wingbeat", guard=Guard("dev.local/wingbeat:1", b"s" * 32))
+    plain = msgspec.structs.replace(revision(), argv=argv, requires_auth=True, h2c=True)
+    parsed = ParseDict(spec or {"container": {"image": "dev.local/greeter:1"}}, Spec())
+    wanted = msgspec.structs.replace(plain, template=Templates(TemplateSettings()).template(plain, parsed))
+    assert await refusal(KnativeBackend(client, namespace, gateway=gateway), wanted) == ""
 
 
 async def test_only_our_own_ingresses_are_public_and_they_lead_to_the_gateway(backend, items, namespace):

@@ -235,6 +235,15 @@ def test_the_proxy_outlasts_its_sigterm_while_a_request_is_open(pod):
     assert responses[0].status_code == 200 and pod.processes[guard.CONTAINER].wait(60) == 0
 
 
+def test_an_own_command_gets_only_the_signals_that_it_handles_as_a_first_process_would(pod):
+    pod.start(command=["python3", "server.py"], args=["0.0.0.0"])
+    pod.await_ready()
+    pod.processes["app"].terminate()
+    assert pod.get(user="ada").status_code == 200
+    pod.processes["app"].send_signal(signal.SIGINT)
+    assert pod.processes["app"].wait(60) == 128 + signal.SIGINT
+
+
 @pytest.mark.parametrize("cut", [3, 7, 10, 14])
 def test_a_credential_is_masked_wherever_a_read_ends(monkeypatch, cut):
     text, printed = b"at: signature, sig", []

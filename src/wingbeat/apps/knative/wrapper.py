@@ -106,6 +106,15 @@ def _start(command: tuple[str, ...], outputs: dict[int, int]) -> int:
         os._exit(127)
 
 
+def _forward(child: int, number: int) -> None:
+    """As the first process of a container, the command would get only the signals that it handles or waits for."""
+    with contextlib.suppress(OSError), open(f"/proc/{child}/status") as status:
+        if any(
+            int(line.split()[1], 16) >> (number - 1) & 1 for line in status if line.startswith(("SigCgt", "SigBlk"))
+        ):
+            os.kill(child, number)
+
+
 def main(port: str, *command: str) -> int:
     loopback = None
     if int(port):
@@ -118,7 +127,7 @@ def main(port: str, *command: str) -> int:
     pipes = {stream: os.pipe() for stream in (1, 2) if signature}
     child = _start(command, {stream: ends[1] for stream, ends in pipes.items()})
     for number in _FORWARDED:
-        signal.signal(number, lambda number, _: os.kill(child, number))
+        signal.signal(number, lambda number, _: _forward(child, number))
     if loopback:
         threading.Thread(target=loopback.run, daemon=True).start()
     copiers = []

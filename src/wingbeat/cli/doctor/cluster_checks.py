@@ -126,7 +126,7 @@ class ClusterChecks:
             return Finding("gateway", Level.FAIL, detail, "check that its DNS record points at Kourier")
         if not app["asks_for_key"]:
             return Finding(
-                "gateway", Level.WARN, f"{url} answers, but to anyone", "set `auth` to enforce requires_auth"
+                "gateway", Level.WARN, f"{url} answers, but to anyone", "remove the setting `apps_auth: off`"
             )
         if anonymous.text == APP:
             return Finding("gateway", Level.FAIL, f"{url} answers without a key", "check what else routes this host")
