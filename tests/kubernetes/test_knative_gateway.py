@@ -21,8 +21,8 @@ from wingbeat.apps import Revision, RevisionPhase, Share
 from wingbeat.apps.backend import Timeouts
 from wingbeat.apps.knative import ingress, objects, routing
 from wingbeat.apps.knative.backend import KnativeBackend
-from wingbeat.apps.knative.guard import Guard
 from wingbeat.apps.knative.certificates import copy_name
+from wingbeat.apps.knative.guard import Guard
 from wingbeat.apps.knative.objects import PODS, REVISIONS, SERVICES
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.concurrency.supervisor import cancel

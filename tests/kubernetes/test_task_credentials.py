@@ -41,7 +41,7 @@ async def resolved(cluster, body, name="_U_EP_OVERRIDE"):
     """The values that the containers in `body` get for a variable, all of which must come from Secrets."""
     assert "wbt_" not in json.dumps([body, await listed(cluster, TASKACTIONS)])
     data = {each["metadata"]["name"]: each.get("data") for each in await listed(cluster, SECRETS)}
-    entries = [each for env in credentials._environments(body) for each in env if each["name"] == name]
+    entries = [each for env in credentials.environments(body) for each in env if each["name"] == name]
     references = [each["valueFrom"]["secretKeyRef"] for each in entries]
     return {base64.b64decode(data[each["name"]][each["key"]]).decode() for each in references}
 

@@ -9,7 +9,7 @@ from wingbeat.apps.knative.objects import SERVICES
 from wingbeat.apps.knative.template import Json
 from wingbeat.kubernetes import ApiError, Client
 from wingbeat.kubernetes.secrets import SECRETS
-from wingbeat.plugins.pod.credentials import from_secret, is_credential
+from wingbeat.plugins.pod.credentials import environments, from_secret, is_credential
 
 _KEY_ID = re.compile(r"\bwbd_[\w-]{16,}\.")
 """Of a key to the bucket. It is public, but changes with the credential, which must not change the template."""
@@ -19,13 +19,14 @@ def secret_name(service: str) -> str:
     return f"wingbeat-app-{service}"
 
 
-def extract(container: Json, service: str) -> dict[str, str]:
-    """Replace the container's credentials by references, and return their values."""
-    env, values = container.get("env") or [], {}
-    for at, each in enumerate(env):
-        if is_credential(each) or _KEY_ID.search(each.get("value") or ""):
-            values[each["name"]] = each["value"].replace("$$", "$")
-            env[at] = from_secret(each["name"], secret_name(service))
+def extract(template: Json, service: str) -> dict[str, str]:
+    """Replace the template's credentials by references, and return their values."""
+    values = {}
+    for env in environments(template):
+        for at, each in enumerate(env):
+            if is_credential(each) or _KEY_ID.search(each.get("value") or ""):
+                values[each["name"]] = each["value"].replace("$$", "$")
+                env[at] = from_secret(each["name"], secret_name(service))
     return values
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import copy
 import hashlib
-from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
@@ -70,8 +69,7 @@ class Protection:
             return result
         result = copy.deepcopy(result)
         pod, guarded = result["spec"], self._guards(revision)
-        for container in _containers(pod):
-            credentials.extract(container, revision.label)
+        credentials.extract(result, revision.label)
         own = primary_container(pod, primary := parse(revision.spec).pod.primary_container_name)
         wrapped = _wrap(own, revision, revision.port if guarded else 0)
         if self._guard and guarded:
@@ -87,13 +85,8 @@ class Protection:
         return self._guard is not None and (revision.requires_auth or (self._strict and not revision.public))
 
 
-def _containers(pod: Json) -> Iterator[Json]:
-    yield from (*pod["containers"], *(pod.get("initContainers") or []))
-
-
 def _secret_values(revision: Revision) -> dict[str, str]:
-    copies = ({"env": list(each.get("env") or [])} for each in _containers(revision.template["spec"]))
-    return {name: value for each in copies for name, value in credentials.extract(each, revision.label).items()}
+    return credentials.extract(copy.deepcopy(revision.template), revision.label)
 
 
 def _wrap(own: Json, revision: Revision, port: int) -> bool:

@@ -51,17 +51,17 @@ def from_secret(variable: str, secret: str, key: str = "") -> Json:
     return {"name": variable, "valueFrom": {"secretKeyRef": {"name": secret, "key": key or variable}}}
 
 
-def _environments(part: Any) -> Iterator[list[Json]]:
+def environments(part: Any) -> Iterator[list[Json]]:
     """Each `env` of a pod or a job, wherever its operator has it."""
     if isinstance(part, dict):
         for name, value in part.items():
             if name == "env" and isinstance(value, list):
                 yield value
             else:
-                yield from _environments(value)
+                yield from environments(value)
     elif isinstance(part, list):
         for each in part:
-            yield from _environments(each)
+            yield from environments(each)
 
 
 class CredentialSecrets:
@@ -78,7 +78,7 @@ class CredentialSecrets:
     async def extract(self, body: Json, holder: str, *, recheck: bool = False) -> None:
         """Replace the credentials in `body` by references. With `recheck`, a Secret that somebody has deleted is
         created again. Raises ApiError and Unreachable."""
-        places = [(env, at) for env in _environments(body) for at, each in enumerate(env) if is_credential(each)]
+        places = [(env, at) for env in environments(body) for at, each in enumerate(env) if is_credential(each)]
         values = {env[at]["name"]: env[at]["value"] for env, at in places}
         if not values:
             return
