@@ -22,18 +22,20 @@ do
   local C, LISTENS = ffi.C, 10
   local INET, INET6, NETLINK, DATAGRAM, TCP, SOCK_DIAG, BY_FAMILY, REQUEST, DONT_WAIT = 2, 10, 16, 2, 6, 4, 20, 1, 64
 
+  -- Opening a socket takes longer than a query, so each worker keeps one. The kernel replies before `send` returns.
+  local link = ffi.gc(ffi.new("int[1]", -1), function(own) C.close(own[0]) end)
+  local query, reply = ffi.new("struct query"), ffi.new("struct reply")
+  query.header = {ffi.sizeof(query), BY_FAMILY, REQUEST}
+  query.protocol, query.states, query.ends.cookie = TCP, -1, {-1, -1}
+
   local function uid_of(source, source_port, address, port)
-    local query, reply = ffi.new("struct query"), ffi.new("struct reply")
-    query.header = {ffi.sizeof(query), BY_FAMILY, REQUEST}
-    query.family, query.protocol, query.states = source:find(":") and INET6 or INET, TCP, -1
+    query.family = source:find(":", 1, true) and INET6 or INET
     query.ends.source_port, query.ends.port = C.htons(tonumber(source_port)), C.htons(tonumber(port))
-    query.ends.cookie = {-1, -1}
-    C.inet_pton(query.family, source, query.ends.source)
-    C.inet_pton(query.family, address, query.ends.address)
-    local link = C.socket(NETLINK, DATAGRAM, SOCK_DIAG)
-    C.send(link, query, ffi.sizeof(query), 0)
-    C.recv(link, reply, ffi.sizeof(reply), DONT_WAIT)
-    C.close(link)
+    if C.inet_pton(query.family, source, query.ends.source) ~= 1 then return false end
+    if C.inet_pton(query.family, address, query.ends.address) ~= 1 then return false end
+    if link[0] < 0 then link[0] = C.socket(NETLINK, DATAGRAM, SOCK_DIAG) end
+    C.send(link[0], query, ffi.sizeof(query), 0)
+    if C.recv(link[0], reply, ffi.sizeof(reply), DONT_WAIT) ~= ffi.sizeof(reply) then return false end
     -- As in `ask_kernel`: a listener is not that socket, and one that no process holds any more has uid 0.
     return reply.header.kind == BY_FAMILY and reply.state[1] ~= LISTENS and reply.inode ~= 0 and reply.uid
   end
@@ -42,7 +44,7 @@ do
     local info = handle:streamInfo()
     local ends = info:downstreamDirectRemoteAddress() .. " " .. info:downstreamLocalAddress()
     if ends:find("^envoy://") then ends = handle:headers():get("@ENDS_HEADER@") end -- It resumes after a lookup.
-    local source, source_port, address, port = ends:match("^%[?(.-)%]?:(%d+) %[?(.-)%]?:(%d+)$")
+    local source, source_port, address, port = ends:match("^%[?([^%] ]+)%]?:(%d+) %[?([^%] ]+)%]?:(%d+)$")
     local on_loopback = source:find("^127%.") or source == "::1"
     return on_loopback and (not UID or uid_of(source, source_port, address, port) == UID) and source or false
   end
