@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import json
+import os
+import re
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import TYPE_CHECKING
@@ -16,6 +20,7 @@ from wingbeat.apps.knative.callers import Callers
 from wingbeat.apps.knative.ext_authz import Authorization
 from wingbeat.apps.knative.guard import Guard
 from wingbeat.apps.knative.ingress import Gateway
+from wingbeat.apps.knative.objects import PODS
 from wingbeat.apps.knative.projects import ProjectApps
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.apps.local.dataplane import DataPlaneUnavailable, Ingress
@@ -26,7 +31,7 @@ from wingbeat.control import ControlPlane
 from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
 from wingbeat.execution import Contract
-from wingbeat.kubernetes import Client
+from wingbeat.kubernetes import ApiError, Client, Unreachable
 from wingbeat.server.kubernetes.cluster import NotInstalled
 from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces
 from wingbeat.server.web.application import Application
@@ -36,6 +41,8 @@ from wingbeat.settings.model import Settings
 if TYPE_CHECKING:
     from wingbeat.server.access.service import Access
 
+STATUS_SECONDS = 10.0
+"""How long a start waits for the kubelet to report this pod's image."""
 _NO_GATEWAY = (
     "enable the app gateway (the chart's appsUrl and appsGateway, or --apps-url and --apps-gateway-port), or to leave "
     "apps open with --apps-auth off"
@@ -67,6 +74,28 @@ async def app_listeners(
         yield
 
 
+async def guard_image(client: Client, settings: Settings) -> str:
+    """By its digest, if this pod runs it. Knative then need not ask the registry, for which it may lack a login."""
+    image, own = settings.apps_guard_image, os.environ.get("POD_NAME")
+    if not (image and own) or "@" in image:
+        return image
+    repository = re.sub(":[^:/]*$", "", image)
+    with contextlib.suppress(ApiError, Unreachable, TimeoutError):
+        async with asyncio.timeout(STATUS_SECONDS):
+            while True:
+                pod = json.loads(await client.request("GET", PODS.path(settings.namespace, own)))
+                names = {each["name"] for each in pod["spec"]["containers"] if each["image"] == image}
+                ids = [
+                    each.get("imageID") for each in pod["status"].get("containerStatuses", []) if each["name"] in names
+                ]
+                if any(ids) or not names:
+                    # An image that was loaded onto the node has no digest in that repository.
+                    pulled = (each for each in ids if f"/{repository}@" in f"/{each}")
+                    return next((f"{repository}@{each.rpartition('@')[2]}" for each in pulled), image)
+                await asyncio.sleep(0.5)
+    return image
+
+
 async def _no_gateway() -> str:
     return _NO_GATEWAY
 
@@ -81,6 +110,7 @@ def cluster_apps(
     url: str,
     signing_key: bytes = b"",
     projects: ProjectNamespaces | None = None,
+    guard_image: str = "",
 ) -> AppServing:
     """Everything that serves apps, not started. `url`: what their names are below, as clients reach them; empty: as
     Knative itself says."""
@@ -89,7 +119,7 @@ def cluster_apps(
     server, through_gateway = settings.namespace, bool(settings.apps_gateway_port)
     gateway_of = partial(Gateway, addresses.base_domain, settings.apps_tls_secret)
     enforced = settings.apps_auth == "on"
-    guard = Guard(settings.apps_guard_image, control.vault.derive("app guards")) if enforced else None
+    guard = Guard(guard_image, control.vault.derive("app guards")) if enforced else None
     recorder = Recorder()
     recorder.coverage = "Requests are counted only with the app gateway."
 

@@ -31,7 +31,7 @@ from wingbeat.server.assembly import Assembly
 from wingbeat.server.assembly import log as log
 from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, bucket_of, unless_stopped
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
-from wingbeat.server.kubernetes.cluster_apps import app_listeners, cluster_apps
+from wingbeat.server.kubernetes.cluster_apps import app_listeners, cluster_apps, guard_image
 from wingbeat.server.kubernetes.coexistence import serve_conflict
 from wingbeat.server.kubernetes.diagnosis import DOCTOR, Diagnosis
 from wingbeat.server.kubernetes.home import namespace_home, wait_for_home
@@ -124,6 +124,7 @@ class _OnKubernetes(Assembly):
             url=self.settings.apps_url,
             signing_key=self.signing_key,
             projects=self.projects,
+            guard_image=await guard_image(self.client, self.settings),
         )
         await self._app_listeners.enter_async_context(
             app_listeners(self.settings, self.database, apps, self.access, self.editors)
