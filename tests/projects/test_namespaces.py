@@ -214,7 +214,12 @@ async def test_pods_use_the_bucket_proxy_unless_their_project_has_credentials(si
     await site.runs(await site.run("first"))
     if own == "secret":
         site.kubectl(f"create secret generic bucket -n {site.namespace()}")
-    flags = {"storage": "s3://any", "endpoint": "http://[::1]:8090", "storage_secret": "bucket"}
+    flags = {
+        "storage": "s3://any",
+        "endpoint": "http://[::1]:8090",
+        "storage_secret": "bucket",
+        "data_dir": site.folder,
+    }
     pods = PodSettings(default_env_from_secrets=["bucket"])
     projects = ProjectNamespaces(client, None, Template(Projects(), site.server), pods, lambda: False)
     keys = projects.use_bucket_proxy(load_settings(flags, command="serve"), b"k" * 32, 8091)
