@@ -13,7 +13,7 @@ from wingbeat.execution.credentials import Workload
 from wingbeat.plugins.pod.bucket_keys import Holder, PodKeys
 from wingbeat.sdk.bundle import library
 from wingbeat.sdk.runtime import bucket_proxy
-from wingbeat.storage import access_variables
+from wingbeat.storage import StorageUnavailable, access_variables, open_storage
 from wingbeat.storage.proxy.keys import AccessKey
 from wingbeat.storage.proxy.scope import DataScope
 
@@ -38,16 +38,26 @@ except Exception as error:
 
 
 @pytest.fixture
-def copy(proxy, tmp_path):  # noqa: F811
-    """Copies an object as a pod with these variables of its own does. Returns its error."""
+def keys(proxy):  # noqa: F811
     storage = proxy.storage.base_uri
-    keys = PodKeys(
+    return PodKeys(
         Contract("http://wingbeat:8090", signing_key=b"k" * 32),
         url=proxy.server.base_url,
         storage=storage,
         access=access_variables(storage, os.environ),
         has_own_credentials=lambda project: False,
     )
+
+
+def admit(proxy, keys, variables):  # noqa: F811
+    key_id = bucket_proxy.Proxy(*json.loads(variables[bucket_proxy.PROXY_VARIABLE])).key_id
+    assert keys.holder(key_id) == HOLDER and keys.holder(key_id[:-1]) is None
+    proxy.keys[key_id] = AccessKey(keys.secret(HOLDER), DataScope("shop", ("development",)))
+
+
+@pytest.fixture
+def copy(proxy, keys, tmp_path):  # noqa: F811
+    """Copies an object as a pod with these variables of its own does. Returns its error."""
 
     def copy(source, target, *, patched=True, **own):
         given = {"_U_EP_OVERRIDE": keys.secret(HOLDER), **own}
@@ -56,9 +66,7 @@ def copy(proxy, tmp_path):  # noqa: F811
         env = {
             each["name"]: each["value"].replace("$(_U_EP_OVERRIDE)", keys.secret(HOLDER)) for each in container["env"]
         }
-        key_id = bucket_proxy.Proxy(*json.loads(env[bucket_proxy.PROXY_VARIABLE])).key_id
-        assert keys.holder(key_id) == HOLDER and keys.holder(key_id[:-1]) is None
-        proxy.keys[key_id] = AccessKey(keys.secret(HOLDER), DataScope("shop", ("development",)))
+        admit(proxy, keys, env)
         done = subprocess.run(
             [sys.executable, "-c", PATCH * patched + COPY, source, target],
             input=library(Path(bucket_proxy.__file__)),
@@ -90,3 +98,17 @@ def test_a_pods_own_keys_reach_data_outside_the_storage(proxy, copy, s3, prefix)
     own = {f"{prefix}AWS_ACCESS_KEY_ID": s3.access_key, f"{prefix}AWS_SECRET_ACCESS_KEY": s3.secret_key}
     assert not copy(source, target, **own)
     assert proxy.stored(f"{OWN}/samples") == b"samples"
+
+
+@pytest.mark.parametrize("scheme", SCHEMES)
+def test_an_image_build_opens_the_storage_with_its_runs_key(proxy, keys, monkeypatch):  # noqa: F811
+    proxy.store(f"{FOREIGN}/table", b"foreign")
+    variables = keys.variables(HOLDER)
+    admit(proxy, keys, variables)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    storage = open_storage(proxy.storage.base_uri)
+    proxy.wait(storage.put(storage.join(OWN, "outputs.pb"), b"image"))
+    assert proxy.stored(f"{OWN}/outputs.pb") == b"image"
+    with pytest.raises(StorageUnavailable, match="another project"):
+        proxy.wait(storage.get(storage.join(FOREIGN, "table")))
