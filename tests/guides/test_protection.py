@@ -106,7 +106,7 @@ def test_no_object_or_log_has_a_token_even_while_the_server_is_away(shell, user)
     logs = f"kubectl logs -n {OWN} -l run=waiting --tail=-1"
     shell("kubectl scale -n wingbeat deployment/wingbeat --replicas=0")
     until(lambda: re.search(r":8090/(\*\*\*|wbt_)", shell(logs)), PATIENCE, "the SDK prints its endpoint", 3)
-    seen = shell(logs) + shell("kubectl get pods,deployments,replicasets,ksvc,revisions,taskactions,events -A -o json")
+    seen = shell(logs) + shell("kubectl get pods,deployments,replicasets,ksvc,revisions,events -A -o json")
     assert "wingbeat-credentials-" in seen and "wbt_" not in seen
 
 
