@@ -210,7 +210,7 @@ def test_helm_refuses_an_upgrade_that_kourier_would_turn_into_an_outage(api_serv
         ]
         kubectl("apply", "-f-", input=yaml.safe_dump_all({"apiVersion": "v1", **each} for each in theirs))
         options = ("--is-upgrade", "--dry-run=server", f"--kubeconfig={api_server.kubeconfig}", "-n", namespace)
-        return helm("template", *options, values=BASE | {"appsUrl": "https://apps.test"})
+        return helm("template", *options, values=BASE | ONE_NAMESPACE | {"appsUrl": "https://apps.test"})
 
     released = {"metadata": {"name": "wingbeat"}, "spec": {"ports": [{"name": "apps-auth", "port": 8092}]}}
     api_server.request("POST", f"/api/v1/namespaces/{namespace}/services", released)

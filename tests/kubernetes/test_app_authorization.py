@@ -68,7 +68,7 @@ async def test_requires_auth_after_a_crash_of_every_loop(
 
         await call("flyteidl2.project.ProjectService/CreateProject", project={"id": "other"})
         ada = (await call("wingbeat/users/add", name="ada", roles={"default": "viewer"}))["key"]
-        eve = (await call("wingbeat/users/add", name="eve", roles={"other": "admin"}))["key"]
+        eve = (await call("wingbeat/users/add", name="eve", roles={"other": "viewer"}))["key"]
         assert [(await get(key)).status_code for key in ("", "wbk_wrong", eve)] == [401, 401, 403]
         seen = (await get(ada, cookie="__Host-wingbeat-session=s; theme=dark")).json()["headers"]
         assert (seen["x-flyte-user"], seen["cookie"], "authorization" in seen) == ("ada", "theme=dark", False)
