@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
+
 import msgspec
 from local_support import HELLO, SERVE, House, phase, revision
 
 from wingbeat.apps.backend import Timeouts
-from wingbeat.apps.local import replica
+from wingbeat.apps.local import probes, replica
 from wingbeat.machine import LocalMachine
 
 
@@ -108,3 +111,22 @@ async def test_an_app_that_ignores_the_request_to_end_is_killed_with_all_that_fo
         await house.ready()
         await backend.stop(HELLO)
         await house.seen(lambda seen: not seen.replicas)  # the fixture sees to it that nothing is left
+
+
+async def test_a_port_that_another_user_has_taken_is_not_ready(monkeypatch):
+    async def greet(reader, writer):
+        await reader.read(1)
+        writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        writer.close()
+
+    async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
+        port = server.sockets[0].getsockname()[1]
+
+        async def problems():
+            responded = await probes.responds("127.0.0.1", port, None, h2c=False, replaces=False, seconds=30)
+            return {responded, await probes.answers(port, "")}
+
+        assert await problems() == {""}
+        uid = os.geteuid()
+        monkeypatch.setattr(os, "geteuid", lambda: uid + 1)
+        assert await problems() == {f"a process of uid {uid} has taken its port {port}"}

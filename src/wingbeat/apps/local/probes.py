@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import http.client
+import os
 import ssl
 import time
 from collections.abc import Callable, Coroutine
@@ -12,6 +13,7 @@ from typing import Any, cast
 
 import msgspec
 
+from wingbeat.machine.system.socket_owners import can_tell, peer_uid
 from wingbeat.sdk.runtime import readiness
 
 
@@ -47,7 +49,7 @@ async def _connect(host: str, port: int) -> str:
 
 async def answers(port: int, path: str) -> str:
     """Whether it listens and, with a path, responds there with a status from 200 to 399, as on a cluster."""
-    problem = await _connect("127.0.0.1", port)
+    problem = await _connect("127.0.0.1", port) or _squatter(port)
     return problem or await _check(http.client.HTTPConnection("127.0.0.1", port, timeout=PROBE_SECONDS), path)
 
 
@@ -68,7 +70,13 @@ async def responds(
             exchange.finish()
         if response := exchange.response:
             break
-    return readiness.problem(response, h2c=h2c, replaces=replaces)
+    return (_squatter(port) if tls is None else "") or readiness.problem(response, h2c=h2c, replaces=replaces)
+
+
+def _squatter(port: int) -> str:
+    """Another user can bind a replica's port before it does, and must not get the app's requests."""
+    owner = peer_uid(("127.0.0.1", port), ("0.0.0.0", 0)) if can_tell() else None
+    return "" if owner in (None, os.geteuid()) else f"a process of uid {owner} has taken its port {port}"
 
 
 class _Exchange(asyncio.Protocol):
