@@ -82,7 +82,7 @@ class PodLogs(AttemptLogs):
         (pods, api_problem), (launches, storage_problem) = await asyncio.gather(
             self._pods(id, attempt, last.name if last else ""), self._archived(id, attempt)
         )
-        growing = {pod.metadata.name for pod in pods if not pod.ended(started_container(pod))}
+        growing = {pod.metadata.name for pod in pods if _is_growing(pod, record)}
         launches = await self._settled(id, attempt, launches, growing)
         present = {pod.metadata.name for pod in pods}
         for at, launch in enumerate(launches):
@@ -162,6 +162,12 @@ class PodLogs(AttemptLogs):
                 if [line async for line in log.read(tail=1)]:
                     return [pod]
         return []
+
+
+def _is_growing(pod: Pod, attempt: AttemptRecord | None) -> bool:
+    """Whether it may still print lines of the attempt."""
+    has_left = LABEL_POOL in pod.metadata.labels and attempt is not None and attempt.ended_at is not None
+    return not (has_left or pod.ended(started_container(pod)))
 
 
 def started_container(pod: Pod) -> str:
