@@ -30,8 +30,10 @@ PASSWORD = "correct-horse-battery"
 STRANGER = ("setpriv", "--reuid=61002", "--regid=61002", "--clear-groups")
 APP = "/_app/hr/development/notes/"
 ROOT = Path("/tmp/installation")
-NOT_OURS = re.compile(rf"{ROOT}(/home(/\.flyte(/local-cache(/cache\.db)?)?)?)?|/tmp/hsperfdata_root")
-"""The test's folders, the SDK's cache of uploads on the client, and the JVM's folder of private files."""
+NOT_OURS = re.compile(
+    rf"{ROOT}(/home(/\.flyte(/local-cache(/cache\.db)?)?|/\.local(/share(/uv(/python)?)?)?)?)?|/tmp/hsperfdata_root"
+)
+"""The test's folders, the SDK's cache on the client, uv's empty folder, and the JVM's folder of private files."""
 
 
 def assert_none(found):
@@ -64,6 +66,8 @@ class Installation(Server):
             run = self.submit("hr", program)
             until(lambda run=run: "I am busy" in self.log_of(run), 300, lambda run=run: self.log_of(run), interval=0.5)
         self.wingbeat("backup", self.home / "backup.tar.gz")
+        self.internal = int((self.data / "apps-internal-port").read_text())
+        self.documented.add(self.internal)
         self.listeners, self.files = inventory.listeners(), inventory.files()
         self.requests = [(*each, path) for each in self.listeners if len(each) == 2 for path in ("/", APP)]
         self.requests += [("127.0.0.1", self.port, "/wingbeat/status")]
@@ -135,6 +139,8 @@ def test_the_inventory_has_the_ports_of_everything_that_runs(installation):
 def test_another_user_reaches_only_the_documented_ports_and_gets_nothing_there(installation):
     tried = installation.tried_by(*STRANGER)
     assert_none(f"{each} {command[:150]}" for each, command in installation.undocumented(tried).items())
+    answers = zip(installation.requests, tried["statuses"], strict=True)
+    assert {code for request, code in answers if request[1] == installation.internal} == {403}
     console = [each for each in installation.served(tried) if each[1:] == (installation.port, "/")]
     assert installation.served(tried) == ([] if installation.setup == "plain" else console)  # Its login page.
     assert tried["listeners"], "not even the ingress answers"
