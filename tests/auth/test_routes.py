@@ -27,6 +27,7 @@ NEEDS = {  # The first match counts.
     r"^/wingbeat/v1/(session|runs|overview|pauses|jobs|version|openapi.json)$|^/v2/(overview|users)$": "outsider",
     r"^/wingbeat/(usage|forms/open|forms/read)$": "outsider",
     r"^/wingbeat/backfills/(list|show)$": "viewer",
+    r"/used-files$": "runner",
     r"/LiteralsToLaunchFormJson$|^/wingbeat/v1/": "viewer",
     r"TranslatorService/|/(ListDomains|GetDomain)$": "outsider",
     r"DomainService/|^/wingbeat/(pause|resume)/(queue|server)$": "server admin",

@@ -148,6 +148,17 @@ def test_errors_are_shown_and_each_save_reruns_only_what_it_affects(server, desk
         assert terminal.wait() == 0 and is_restored(terminal) and all(map(is_gone, children))
 
 
+def test_saving_a_file_that_a_task_has_read_starts_a_round(server, desk, tmp_path):
+    (rate := tmp_path / "outside" / "rate").parent.mkdir()
+    rate.write_text("2")
+    (desk.folder / "knobs.py").write_text(f"def factor():\n    return int(open({str(rate)!r}).read())\n")
+    with desk.piped(server):
+        first, _ = desk.result()
+        rate.write_text("3")
+        assert desk.shows("rate changed") and desk.result()[0] != first
+        assert "Warning" not in desk.read() and "Note" not in desk.read() and "Round 3" not in desk.read()
+
+
 def test_with_authentication_a_save_waits_only_a_key_aborts_and_the_server_may_restart(
     desk, tmp_path, starts_processes
 ):
@@ -220,12 +231,17 @@ def test_results_outlast_many_failed_rounds_and_a_killed_loop_leaves_no_process(
         until(lambda: all(map(is_gone, children)), 60, "the rounds' processes exit")
 
 
+def test_without_observation_files_that_change_during_a_run_are_named(server, desk):
+    with desk.piped(server, "--copy-style", "all", "--no-observe"):
+        assert "Not rerunning for calls.txt, dev.txt" in desk.round()
+
+
 def test_outputs_start_no_round_but_packages_and_configuration_restart_the_process(server, desk, tmp_path):
     site, config = tmp_path / "site-packages", tmp_path / "flyte.yaml"
     (site / "library-1.0.dist-info").mkdir(parents=True)
     shutil.copy(server.data / "flyte.yaml", config)
     with desk.piped(server, "--copy-style", "all", "--config", str(config), PYTHONPATH=str(site)):
-        assert "Not rerunning for calls.txt, dev.txt" in desk.round()
+        assert "Not rerunning" not in desk.round()
         config.write_text(config.read_text() + "# edited\n")
         assert re.match(r"Round 2: restarted\nPlan for recovering", desk.round())
         (site / "library-1.0.dist-info").rename(site / "library-2.0.dist-info")

@@ -34,6 +34,8 @@ AUTH = bool(os.environ.get("CONFORMANCE_AUTH"))
 """Servers get --auth. Clients use TLS: as a runner of the default project to run and deploy, otherwise as an admin."""
 SUSPEND = bool(os.environ.get("CONFORMANCE_SUSPEND"))
 """Every run gets WINGBEAT_SUSPEND_AFTER=0s."""
+OBSERVE = bool(os.environ.get("CONFORMANCE_OBSERVE"))
+"""Every run is observed."""
 SANDBOX = AUTH or "sandbox" in EXTRA
 """Tasks run in sandboxes, which share pytest's temporary folder as pods do in cluster.py."""
 PATIENCE = 4 if ON_CLUSTER else 2 if SANDBOX else 1
@@ -67,6 +69,8 @@ class Server(harness.Server):
     def flyte(self, *args: str, **kwargs: Any) -> Result:
         if SUSPEND and args[0] == "run":
             args = ("run", "--env", "WINGBEAT_SUSPEND_AFTER=0s", *args[1:])
+        if OBSERVE and args[0] == "run":
+            args = ("run", "--label", "wingbeat.dev/observe=true", *args[1:])
         runner = self.home / "runner" / "config.yaml"
         if runner.exists() and args[0] in ("run", "rerun", "deploy", "serve") and not {"-p", "--project"} & {*args}:
             kwargs.setdefault("config", runner)

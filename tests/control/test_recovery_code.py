@@ -90,7 +90,7 @@ async def record_reads(plane, run, name, reads):
     """As the process of the task does."""
     record = await plane.control.records.get(plane.id(run, name))
     provenances = Provenances(plane.control.records, plane.storage, plane.control.inventories.versions, "flyte")
-    folder = provenances.folder_of(record.id, record.run_output_base)
+    folder = provenances.observations.folder_of(record.id, record.run_output_base)
     await plane.storage.put(f"{folder}/{DEPENDENCIES_FILE}", json.dumps({"reads": reads}).encode())
 
 

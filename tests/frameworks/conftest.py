@@ -31,9 +31,9 @@ def server(tmp_path_factory, venv):
 def run(server, venv):
     """Runs a task to its end. Returns its details, with the root's events as one text."""
 
-    def run(program, task, phase="SUCCEEDED"):
+    def run(program, task, phase="SUCCEEDED", options=(), inputs=()):
         flyte = (str(venv / "bin" / "python"), str(venv / "bin" / "flyte"), "--config", str(server.data / "flyte.yaml"))
-        seen = server.finish(run_name(server.run(*flyte, "run", program, task, cwd=PROGRAMS)), 400)
+        seen = server.finish(run_name(server.run(*flyte, "run", *options, program, task, *inputs, cwd=PROGRAMS)), 400)
         assert seen["phase"] == phase, seen["root"]["error"]
         return {**seen, "events": "\n".join(seen["root"]["each"][0]["reasons"])}
 

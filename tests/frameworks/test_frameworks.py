@@ -73,3 +73,12 @@ def test_a_pod_template_sets_the_memory_limit(run):
 
 def test_a_pod_template_with_a_sidecar_is_refused(run):
     assert "sidecar 'db'" in run("in_pods.py", "with_sidecar", "FAILED")["root"]["error"]["message"]
+
+
+def test_the_workers_of_a_data_loader_are_observed(run, tmp_path):
+    for number in range(8):
+        (tmp_path / str(number)).write_text(str(number))
+    seen = run("loader.py", "main", options=("--label", "wingbeat.dev/observe=true"), inputs=("--folder", tmp_path))
+    assert seen["outputs"] == [28]
+    assert f"read: {', '.join(f'{tmp_path}/{number}' for number in range(8))}" in seen["events"]
+    assert "connected to" not in seen["events"]

@@ -16,9 +16,11 @@ from .trial import Trial
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.recoveries", description=__doc__)
     parser.add_argument("seeds", type=seeds, nargs="+", help="a seed, or FIRST:END")
-    chosen = [seed for each in parser.parse_args().seeds for seed in each]
+    parser.add_argument("--observe", action="store_true", help="observe the runs, and also edit outside files")
+    arguments = parser.parse_args()
+    chosen = [seed for each in arguments.seeds for seed in each]
     folder, failed, counts = Path(tempfile.mkdtemp(prefix="recoveries-")), [], Counter()
-    with two_servers(folder) as servers:
+    with two_servers(folder, observed=arguments.observe) as servers:
         for done, seed in enumerate(chosen, 1):
             try:
                 counts += Trial(servers, folder / f"seed{seed}", seed).play()

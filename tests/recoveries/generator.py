@@ -6,8 +6,10 @@ from dataclasses import dataclass
 from string import Template
 from textwrap import indent
 
-from .patterns import PATTERNS
+from .patterns import OBSERVED_PATTERNS
+from .patterns import PATTERNS as PLAIN_PATTERNS
 
+PATTERNS = PLAIN_PATTERNS | OBSERVED_PATTERNS
 HEAD = """
 OUTSIDE = $outside
 env = flyte.TaskEnvironment("pipe$seed", resources=flyte.Resources(cpu="100m"), env_vars=$variables)
@@ -42,16 +44,20 @@ class Change:
 class Program:
     """Each step either gets the previous one's result or begins anew. It is in the root, or in a task of its own."""
 
-    def __init__(self, seed):
-        self.seed, self._rng = seed, random.Random(seed)
+    def __init__(self, seed, *, observed=False):
+        self.seed, self._rng, self.observed = seed, random.Random(seed), observed
         rng = self._rng
-        self.steps = rng.sample(sorted(PATTERNS), rng.randint(2, 4))
+        self.steps = rng.sample(sorted(PLAIN_PATTERNS), rng.randint(2, 4))
+        if observed:
+            self.steps[2:] = rng.sample(sorted(OBSERVED_PATTERNS), 2)
+            rng.shuffle(self.steps)
+        self._edits = []
         self._nested = [rng.random() < 0.3 for _ in self.steps]
         self._starts = [rng.choice(("x", "x", "7", "scale")) for _ in self.steps]
         self._constants = [rng.randrange(10, 100) for _ in self.steps]
         self.cached = [PATTERNS[step].pure and rng.random() < 0.5 for step in self.steps]
         self.fails = rng.random() < 0.7
-        self.rounds = rng.choice((1, 1, 1, 2))
+        self.rounds = rng.choice((2, 3) if observed else (1, 1, 1, 2))
         self.versions = defaultdict(lambda: 1)
         """For each kind of change."""
         self.names = {
@@ -77,6 +83,10 @@ class Program:
         n = rng.choice([n for each, n in possible if each == kind])
         if rng.random() < 0.1:
             kind = "input"
+        if self.observed and self._edits and rng.random() < 0.6:
+            kind, n = "undo", self._edits.pop()
+            self._constants[n] -= 100
+        self._edits += [n] * (kind == "edit")
         self.fails = False
         self._constants[n] += 100 * (kind == "edit")
         self.versions[kind] += 1

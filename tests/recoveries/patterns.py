@@ -435,3 +435,115 @@ async def refresh$n(x: int) -> None:
         pure=False,
     ),
 }
+
+OBSERVED_PATTERNS = {
+    "DuckDB reads a file": Pattern(
+        """
+@env.task
+async def scan$n(x: int) -> int:
+    import duckdb
+
+    return x + $k + duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/incoming/table.csv'").fetchone()[0]
+""",
+        "x = await scan$n(x)",
+        ("edit", "outside file"),
+    ),
+    "DuckDB reads a folder": Pattern(
+        """
+@env.task
+async def scan$n() -> int:
+    import duckdb
+
+    return duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/incoming/part*.csv'").fetchone()[0]
+""",
+        "x += await scan$n()",
+        ("outside file",),
+    ),
+    "DuckDB table": Pattern(
+        """
+@env.task
+async def load$n(x: int) -> None:
+    import duckdb
+
+    with duckdb.connect(f"{OUTSIDE}/warehouse$n") as connection:
+        connection.sql(f"CREATE OR REPLACE TABLE rows AS SELECT {x + $k} AS n")
+
+@env.task
+async def query$n() -> int:
+    import duckdb
+
+    with duckdb.connect(f"{OUTSIDE}/warehouse$n") as connection:
+        return connection.sql("SELECT n FROM rows").fetchone()[0]
+""",
+        "await load$n(x)\nx = await query$n()",
+        pure=False,
+    ),
+    "Parquet between calls": Pattern(
+        """
+@env.task
+async def convert$n(x: int) -> None:
+    total = pyarrow.csv.read_csv(f"{OUTSIDE}/incoming/table.csv")["n"][0].as_py() + x + $k
+    pyarrow.parquet.write_table(pyarrow.table({"n": [total]}), f"{OUTSIDE}/draft$n")
+    os.replace(f"{OUTSIDE}/draft$n", f"{OUTSIDE}/rows$n.parquet")
+
+@env.task
+async def read$n() -> int:
+    return pyarrow.parquet.read_table(f"{OUTSIDE}/rows$n.parquet")["n"][0].as_py()
+""",
+        "await convert$n(x)\nx = await read$n()",
+        ("edit", "outside file"),
+        ("os", "pyarrow.csv", "pyarrow.parquet"),
+        pure=False,
+    ),
+    "shell commands": Pattern(
+        """
+@env.task
+async def begin$n(x: int) -> None:
+    subprocess.run(f"(cat incoming/rows; echo; echo {x}) > lines$n", shell=True, cwd=OUTSIDE, check=True)
+
+@env.task
+async def count$n() -> int:
+    return sum(map(int, subprocess.check_output(["cat", f"{OUTSIDE}/lines$n"]).split())) + $k
+
+@env.task
+async def tidy$n() -> None:
+    subprocess.run(["rm", f"{OUTSIDE}/lines$n"], check=True)
+""",
+        "await begin$n(x)\nx = await count$n()\nawait tidy$n()",
+        ("edit", "replaced file"),
+        ("subprocess",),
+        pure=False,
+    ),
+    "file in the bundle": Pattern(
+        """
+@env.task
+async def bundled$n(x: int) -> int:
+    import duckdb
+
+    return x + $k + duckdb.sql(f"SELECT sum(n) FROM '{pathlib.Path(__file__).parent}/rates.csv'").fetchone()[0]
+""",
+        "x = await bundled$n(x)",
+        ("edit", "bundled file"),
+    ),
+    "PostgreSQL table": Pattern(
+        """
+def execute$n(sql):
+    table = f'"{OUTSIDE[-24:]}$n"'
+    with psycopg.connect(pathlib.Path(OUTSIDE, "incoming/database").read_text(), autocommit=True) as connection:
+        connection.execute(f"CREATE TABLE IF NOT EXISTS {table} (id int PRIMARY KEY, n bigint)")
+        return connection.execute(sql.format(table)).fetchone()[0]
+
+@env.task
+async def put$n(x: int) -> None:
+    execute$n(f"INSERT INTO {{}} VALUES (1, {x + $k}) ON CONFLICT (id) DO UPDATE SET n = excluded.n RETURNING n")
+
+@env.task
+async def get$n() -> int:
+    return execute$n("SELECT n FROM {}")
+""",
+        "await put$n(x)\nx = await get$n()",
+        imports=("psycopg",),
+        pure=False,
+    ),
+}
+"""Only for observed runs, in which edits of outside files count."""

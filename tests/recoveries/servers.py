@@ -12,8 +12,10 @@ from pathlib import Path
 
 import psutil
 import yaml
+from tests.postgresql import Postgresql
 from tests.support.server import Server
 from tests.support.waiting import until
+from uv import find_uv_bin
 
 
 class DomainServer(Server):
@@ -56,6 +58,8 @@ class Servers:
     reference: DomainServer
     """It gets no cached task and no recovery, so its cache stays empty."""
     site_packages: Path
+    database: str = ""
+    """The URL of PostgreSQL, if the runs are observed."""
 
     def install(self, name, version, source):
         """Installs or upgrades a package of one module."""
@@ -69,14 +73,18 @@ class Servers:
 
 
 @contextlib.contextmanager
-def two_servers(folder):
+def two_servers(folder, *, observed=False):
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", folder / "venv"], check=True)
     (site_packages,) = folder.glob("venv/lib/python3*/site-packages")
     (site_packages / "base.pth").write_text(f"import site; site.addsitedir({sysconfig.get_path('purelib')!r})\n")
     python = ("--python", str(folder / "venv/bin/python"))
     servers = [DomainServer(folder / name / "data", folder / name / "home", *python) for name in ("tested", "fresh")]
     with contextlib.ExitStack() as stack:
+        database = ""
+        if observed:
+            subprocess.run([find_uv_bin(), "pip", "install", "-q", *python, "duckdb"], check=True)
+            database = stack.enter_context(Postgresql()).url()
         for server in servers:
             stack.callback(server.stop)
             server.up()
-        yield Servers(*servers, site_packages)
+        yield Servers(*servers, site_packages, database)

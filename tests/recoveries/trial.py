@@ -10,15 +10,17 @@ from flyteidl2.core.catalog_pb2 import CACHE_HIT
 
 from .generator import Program
 
-PREPARED = ("deployment", "secret", "unbundled file", "package", "replaced file")
+PREPARED = ("deployment", "secret", "unbundled file", "package", "replaced file", "outside file", "bundled file")
 """The kinds of change whose first version must exist before the first run."""
 
 
 class Trial:
     def __init__(self, servers, folder, seed):
-        self._servers, self._program = servers, Program(seed)
+        self._servers, self._program = servers, Program(seed, observed=bool(servers.database))
         self._tested = Site(servers.tested, self._program, folder / "tested", caches=True)
         self._reference = Site(servers.reference, self._program, folder / "fresh", caches=False)
+        for site in (self._tested, self._reference):
+            site.write_incoming("database", servers.database)
 
     def play(self):
         """Counts what happened. Raises AssertionError for any difference."""
@@ -95,6 +97,15 @@ class Site:
             (package / "rules.py").write_text(f"RATE = {10**version}\n")
         elif kind == "replaced file":
             (self._outside / "incoming" / "rows").write_text(str(1000 * version))  # The size stays.
+        elif kind == "outside file":
+            self.write_incoming("table.csv", f"n\n{version}\n")
+            self.write_incoming(f"part{version}.csv", "n\n5\n")
+        elif kind == "bundled file":
+            (self._project / "rates.csv").write_text(f"n\n{version}\n")
+
+    def write_incoming(self, name, text):
+        if self._program.observed:
+            (self._outside / "incoming" / name).write_text(text)
 
     def lose_files(self):
         folders = list((self.server.data / "storage" / "raw").rglob(f"seed{self._program.seed}-*"))
@@ -138,6 +149,10 @@ class Site:
         (self._project / "pipe.py").write_text(program.source(self._project, self._outside, caches=self._caches))
         if program.uses("variable"):
             options += ("--env", f"EXCHANGE_RATE={program.versions['variable']}")
+        if program.uses("bundled file"):
+            options += ("--copy-style", "all")
+        if program.observed and self._caches:
+            options += ("--observe",)
         place = ("--data-dir", self.server.data, "--domain", program.domain)
         task = ("pipe.py", "main", "--scale", str(program.versions["input"]))
         return self.server.run("wingbeat", "run", *place, *options, *task, cwd=self._project, check=False, timeout=600)

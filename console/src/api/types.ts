@@ -625,6 +625,7 @@ export interface Resources {
   compare: Comparison;
   "cache-miss": CacheMiss;
   recovery: RecoveryReport;
+  "used-files": UsedFiles;
   code: CodeView;
   "follow-ups": FollowUp[];
   calls: CalledTask[];
@@ -868,6 +869,14 @@ export interface UsagePoint {
   at: number;
   cpus: number;
   memory: number;
+}
+
+/** Paths on the server's machine. One that ends in a slash stands for the names in that folder. */
+export interface UsedFiles {
+  read: string[];
+  bundle: string[];
+  changed: string[];
+  complete: boolean;
 }
 
 export interface User {

@@ -32,6 +32,7 @@ _NO_RECOVERY = {"recover": None, "reuse": (), "rerun": (), "reuse_unchanged": Fa
 @click.option(
     "--reuse-unchanged", is_flag=True, help="Reuse tasks even if their image, environment variables or secrets change."
 )
+@click.option("--observe/--no-observe", default=True, help="Record the files and addresses that each task uses.")
 @cap_option
 @run_options
 def dev(arguments: tuple[str, ...], manual: bool, **values: Any) -> None:

@@ -32,6 +32,7 @@ from wingbeat.cli.target import find_target
 from wingbeat.cli.terminal import echo
 from wingbeat.common.text import safe
 from wingbeat.resources.caps import CAP_RESOURCES, LABEL_CAP_RESOURCES
+from wingbeat.resources.reuse import LABEL_OBSERVE
 from wingbeat.sdk.client import launcher
 from wingbeat.sdk.client.starts import hidden_reason
 from wingbeat.sdk.needs import unmet
@@ -78,6 +79,7 @@ class RunSession(Session):
 
 @click.command(cls=RunCommand, params=list(recovery_options()), context_settings={"allow_interspersed_args": False})
 @click.argument("arguments", metavar="FILE TASK [INPUTS]", nargs=-1, required=True)
+@click.option("--observe", is_flag=True, help="Record the files and addresses that each task uses, for recoveries.")
 @cap_option
 @run_options
 @json_option
@@ -102,6 +104,8 @@ def run(
     local = values["local"] or values["tracked"]
     if labels and local:
         raise click.UsageError("--recover continues a run on a server; remove --local or --tracked")
+    if values["observe"] and local:
+        raise click.UsageError("--observe needs a run on a server; remove --local or --tracked")
     if values["cap_resources"] and local:
         raise click.UsageError(f"a local run ignores resource requests; remove {CAP_RESOURCES}")
     if arguments[0] not in _SUBCOMMANDS and not Path(arguments[0]).exists():
@@ -149,8 +153,8 @@ def started_run(connection: Connection, result: launcher.Submitted, values: Mapp
 
 def own_arguments(connection: Connection, values: Mapping[str, Any], arguments: Sequence[str]) -> list[str]:
     """What the command to continue the run repeats."""
-    capped = [CAP_RESOURCES] if values["cap_resources"] else []
-    return [*connection.options, *capped, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
+    own = [option for option, name in ((CAP_RESOURCES, "cap_resources"), ("--observe", "observe")) if values[name]]
+    return [*connection.options, *own, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
 
 
 def require_runner(connection: Connection, values: Mapping[str, Any]) -> None:
@@ -223,6 +227,8 @@ def launch(
     key_file = connection.server.key_file if connection else ""
     key_file = key_file and str(Path(key_file).absolute())
     check = _shortage_report(session, connection, values, arguments) if connection else None
+    if values["observe"]:
+        labels = {**labels, LABEL_OBSERVE: "true"}
     if values["cap_resources"]:
         labels = {**labels, LABEL_CAP_RESOURCES: "true"}
     gc.freeze()  # Importing a large library would otherwise start a collection of all that is loaded so far.

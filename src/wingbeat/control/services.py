@@ -141,6 +141,7 @@ class ControlPlane:
         versions = SecretVersions(db, reader.current, self.vault.derive("versions of secrets"), task_variables)
         recovery = Recovery(records, storage, self.inventories, versions, known, settings.namespace, masks)
         self.cache_entries = recovery.cache_entries
+        self.provenances = recovery.provenances
         self.notifier = Notifier(
             db,
             endpoint=settings.public_url or settings.endpoint,

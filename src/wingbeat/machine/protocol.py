@@ -153,6 +153,19 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     """Refuse the launch if other users of its host could reach the port."""
 
 
+class Observing(msgspec.Struct, frozen=True):
+    """How to observe a launch. See observation/."""
+
+    record: str
+    """The path of the action's record."""
+    earlier_launches: int
+    """Of the action. The record must cover them all."""
+    own: tuple[str, ...]
+    """The folders of the storage that belong to the attempt, or whose files never change."""
+    ports: tuple[int, ...]
+    """The server's, on loopback."""
+
+
 class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Describes a process to start. It is written to disk before the process starts."""
 
@@ -212,6 +225,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     tree, and for its connections to itself. See `Machine.no_redirects`."""
     private_ports: bool = False
     """Its TCP ports admit only this user, where the kernel allows it (system/port_guard.py)."""
+    observe: Observing | None = None
+    """It is ignored in a sandbox, in a batch job, and with `ports` or `private_ports`."""
     preload: tuple[str, ...] = ()
     """Modules that its zygote shall have imported beforehand, where they are installed. Each set is another zygote."""
     command_folders: tuple[str, ...] = ()

@@ -5,12 +5,15 @@ from __future__ import annotations
 import msgspec
 
 from wingbeat.sdk.recovery_keys import ANNOTATION_PLAN as ANNOTATION_PLAN
+from wingbeat.sdk.recovery_keys import LABEL_OBSERVE as LABEL_OBSERVE
 from wingbeat.sdk.recovery_keys import LABEL_RECOVER_FROM as LABEL_RECOVER_FROM
 from wingbeat.sdk.recovery_keys import LABEL_RERUN as LABEL_RERUN
 from wingbeat.sdk.recovery_keys import LABEL_REUSE as LABEL_REUSE
 from wingbeat.sdk.recovery_keys import LABEL_REUSE_UNCHANGED as LABEL_REUSE_UNCHANGED
 
 REUSE_UNCHANGED = "--reuse-unchanged"
+IF_INPUTS_CHANGE = "only if its inputs change"
+"""The reason of reusable calls that wait for one that runs."""
 
 
 class Calls(msgspec.Struct, frozen=True):

@@ -10,11 +10,13 @@ import re
 import select
 import stat
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 import watchfiles
+
+from wingbeat.sdk.filesystem.states import stamp_of, state_of
 
 HASHED_BYTES = 16 << 20
 """A larger file counts as changed whenever it is written."""
@@ -31,6 +33,7 @@ class FileVersion(NamedTuple):
     """Empty for a file that is missing or unreadable."""
     stamp: tuple[int, ...] | None = None
     """While the file has this stamp, it has this digest. None if the file was too new to be sure."""
+    is_folder: bool = False
 
 
 def version_of(path: Path, known: FileVersion | None = None) -> FileVersion:
@@ -39,6 +42,8 @@ def version_of(path: Path, known: FileVersion | None = None) -> FileVersion:
         stamp = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         if known and known.stamp == stamp:
             return known
+        if stat.S_ISDIR(status.st_mode):
+            return FileVersion(state_of(f"{path}/", stamp_of(str(path))), is_folder=True)
         if status.st_size > HASHED_BYTES or not stat.S_ISREG(status.st_mode):
             return FileVersion(str(stamp), stamp)
         is_settled = time.time() - status.st_ctime > CLOCK_SECONDS
@@ -48,7 +53,7 @@ def version_of(path: Path, known: FileVersion | None = None) -> FileVersion:
 
 
 class WatchedFiles:
-    """The files of the last bundle, and the modules that were loaded since, by absolute path.
+    """The files of the last bundle, the modules loaded since, and the files that tasks have read, by absolute path.
 
     Each version is taken before the round reads the file, so no save is lost. Only contents decide what has changed;
     notifications merely say when to compare."""
@@ -59,8 +64,13 @@ class WatchedFiles:
         self._seen: dict[Path, FileVersion] = {}
         self._loaded = {main}
         self._neighbors: set[Path] = set()
+        self._began = 0.0
+        self._inputs: set[Path] = set()
+        self.knows_inputs = False
+        """Whether all tasks of the last round were observed."""
 
     def begin_round(self) -> None:
+        self._began, self.knows_inputs = time.time(), False
         self.accept(list(self._used))
         self._loaded = {self._main}
         self._neighbors = self._python_files()
@@ -72,6 +82,20 @@ class WatchedFiles:
     def bundled(self, versions: dict[Path, FileVersion]) -> None:
         loaded = self._loaded & self._used.keys() & {self._main, *versions}
         self._used = versions | {path: self._used[path] for path in loaded}
+
+    def used(self, read: Collection[Path], bundled: Collection[Path], *, complete: bool) -> None:
+        """Watch the outside files that the run has `read`. It has used these `bundled` ones, and changed neither."""
+        self._inputs = {path for path in (*read, *bundled) if not _is_our_output(path)}
+        self.knows_inputs = complete
+        for path in self._inputs.intersection(read) - self._used.keys():
+            self._used[path] = self._current(path)
+            with contextlib.suppress(OSError):
+                if path.stat().st_ctime > self._began:
+                    self._used[path] = FileVersion("from before the round")
+
+    def may_be_output(self, path: Path) -> bool:
+        """Whether a change during the last round may be the work of a task, or concerns none."""
+        return not ((self.knows_inputs and path in self._inputs) or self.is_code(path))
 
     def accept(self, paths: Iterable[Path]) -> None:
         """Their present contents no longer count as a change."""
@@ -101,6 +125,7 @@ class WatchedFiles:
         Folders are watched, because many editors replace the file. The watcher's thread ends with the call, because
         this process forks."""
         folders = {each.parent for path in self._used for each in (path, Path(os.path.realpath(path)))}
+        folders |= {path for path, version in self._used.items() if version.is_folder}
         try:
             changes = watchfiles.watch(
                 *filter(os.path.isdir, folders),
@@ -139,6 +164,13 @@ class WatchedFiles:
     def _imported_names(self) -> set[str]:
         modules = (path for path in self._used if path.suffix == ".py")
         return {name for path in modules for name in _names_in_imports(path, self._current(path).digest)}
+
+
+def _is_our_output(path: Path) -> bool:
+    """Every round changes the file to which its output is redirected."""
+    with contextlib.suppress(OSError):
+        return any(os.path.samestat(path.stat(), os.fstat(descriptor)) for descriptor in (1, 2))
+    return False
 
 
 @functools.lru_cache(maxsize=10_000)

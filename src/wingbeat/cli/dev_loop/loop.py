@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from wingbeat.cli.dev_loop.files import POLL_SECONDS, WatchedFiles
 from wingbeat.cli.dev_loop.keyboard import ENTER, STDIN, Keyboard
-from wingbeat.cli.dev_loop.process import Began, Bundled, Ended, Exited, Following, Loaded, Order, RoundProcess
+from wingbeat.cli.dev_loop.process import Began, Bundled, Ended, Exited, Following, Loaded, Order, RoundProcess, Used
 from wingbeat.cli.dev_loop.restart import Handover, Surroundings
 from wingbeat.cli.dev_loop.round import RoundSession, Workflow
 from wingbeat.cli.terminal import echo, style
@@ -116,6 +116,8 @@ class DevLoop:
                     self._files.loaded(path, version)
                 case Bundled(versions):
                     self._files.bundled(versions)
+                case Used(read, bundled, complete):
+                    self._files.used(read, bundled, complete=complete)
                 case Following(run, is_build):
                     is_following = True
                     if not is_build:
@@ -150,13 +152,13 @@ class DevLoop:
         """Until there is a trigger."""
         outputs = []
         if not self._manual:
-            outputs = [path for path in self._files.changed() if not self._files.is_code(path)]
+            outputs = [path for path in self._files.changed() if self._files.may_be_output(path)]
             self._files.accept(outputs)
             self._trigger = self._trigger or self._find_change(ended)
         if self._trigger:
             return
         self._keyboard.listen()
-        if outputs:
+        if outputs and not self._files.knows_inputs:
             advice = " To use it, press r." if self._keyboard.is_present else ""
             echo(safe(f"Not rerunning for {_names(outputs)}: changed during the run, perhaps by a task.{advice}"))
         waiting = "Waiting for a key." if self._manual else "Waiting for a save."

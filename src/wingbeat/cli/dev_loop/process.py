@@ -46,6 +46,14 @@ class Following(NamedTuple):
     is_build: bool
 
 
+class Used(NamedTuple):
+    """What the tasks of an observed run have read, in the project and elsewhere."""
+
+    read: list[Path]
+    bundled: list[Path]
+    complete: bool
+
+
 class Ended(NamedTuple):
     succeeded: bool = False
     keeps_source: bool = False
@@ -58,7 +66,7 @@ class Exited(NamedTuple):
     code: int
 
 
-RoundEvent = Began | Loaded | Bundled | Following | Ended | Exited
+RoundEvent = Began | Loaded | Bundled | Following | Used | Ended | Exited
 
 
 class RoundProcess:

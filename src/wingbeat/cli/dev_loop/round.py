@@ -14,7 +14,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from wingbeat.cli.dev_loop.files import version_of
 from wingbeat.cli.dev_loop.imports import HeadStart, absolute, intercept_modules
-from wingbeat.cli.dev_loop.process import EXIT_SECONDS, Began, Bundled, Ended, Following, Loaded, Order, RoundEvent
+from wingbeat.cli.dev_loop.process import (
+    EXIT_SECONDS,
+    Began,
+    Bundled,
+    Ended,
+    Following,
+    Loaded,
+    Order,
+    RoundEvent,
+    Used,
+)
 from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Connection, Run
@@ -66,6 +76,7 @@ class RoundSession(RunSession):
         super().__init__(as_json=False)
         self._workflow, self._channel, self._source = workflow, channel, source
         self._file = workflow.file
+        self._root = self._file.parent
         self._head_start = HeadStart(self._file) if early else None
         self._pid = os.getpid()
         self._sending = threading.Lock()
@@ -113,6 +124,8 @@ class RoundSession(RunSession):
         run, own = started_run(connection, result, values), own_arguments(connection, values, arguments)
         plan = printer.plan if printer else None
         outcome = self.follow(run, own=own, link=result.debug_url if values["debug"] else None, plan=plan)
+        if values["observe"]:
+            self._report_used(run)
         _show_ending(run, outcome, plan)
         if ending.succeeded(outcome):
             return Ended(succeeded=True)
@@ -165,7 +178,14 @@ class RoundSession(RunSession):
         head_start.show_output()
 
     def _report_bundle(self, root: Path, files: list[Path]) -> None:
+        self._root = root
         self._report(Bundled({absolute(path): version_of(path) for path in files}))
+
+    def _report_used(self, run: Run) -> None:
+        with contextlib.suppress(CliError):
+            used = run.get("used-files")
+            bundled = [*{absolute(self._root / name) for name in used["bundle"]} - {*map(Path, used["changed"])}]
+            self._report(Used([*map(Path, used["read"])], bundled, used["complete"]))
 
     def _on_follow(self, run: Run, follower: Follower) -> None:
         self._tree = follower.tree

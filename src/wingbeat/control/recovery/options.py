@@ -16,6 +16,7 @@ from wingbeat.resources import ActionRecord, RunId
 from wingbeat.resources.caps import ANNOTATION_CAPS
 from wingbeat.resources.reuse import (
     ANNOTATION_PLAN,
+    LABEL_OBSERVE,
     LABEL_RECOVER_FROM,
     LABEL_RERUN,
     LABEL_REUSE,
@@ -49,6 +50,7 @@ class Plan(msgspec.Struct, frozen=True):
     reuses_unchanged: bool = False
     caps: str = ""
     """The annotation of a run whose resource requests are capped."""
+    observes: bool = False
 
 
 class Receipt(msgspec.Struct, frozen=True):
@@ -91,6 +93,7 @@ def plan_of(run_spec: bytes) -> Plan:
         earlier=spec.relation.related_to.name if recovers else "",
         reuses_unchanged=spec.annotations.values.get(LABEL_REUSE_UNCHANGED) == "true",
         caps=spec.annotations.values.get(ANNOTATION_CAPS, ""),
+        observes=spec.annotations.values.get(LABEL_OBSERVE) == "true",
     )
 
 
@@ -99,6 +102,12 @@ def take_labels(run_spec: Any, run: RunId) -> Any | None:
     inherited ones. If a label names a run, returns a copy of `run_spec` that recovers it. Raises InvalidRequest."""
     labels, annotations, relation = run_spec.labels.values, run_spec.annotations.values, run_spec.relation
     recovers = relation.relation_type == RelationType.RELATION_TYPE_RECOVER
+    if LABEL_OBSERVE in annotations:
+        del annotations[LABEL_OBSERVE]
+    if LABEL_OBSERVE in labels:
+        if (value := labels.pop(LABEL_OBSERVE)) not in ("true", "false"):
+            raise InvalidRequest(f"the label {LABEL_OBSERVE} is {value[:100]!r}; set it to true or false")
+        annotations[LABEL_OBSERVE] = value
     for label in (LABEL_REUSE, LABEL_RERUN, LABEL_REUSE_UNCHANGED):
         if label in annotations:
             del annotations[label]

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import enum
 from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -54,6 +56,28 @@ class Position(msgspec.Struct, frozen=True):
         return Position(*(printable(redact(text[:_LENGTH])) for text in astuple(self)))
 
 
+class Doubt(enum.IntEnum):
+    """What the fact `order` rests on. Observation can dispel the first two. The numbers are stored."""
+
+    NONE = 0
+    RERUN = 1
+    """A call has run since."""
+    REORDERED = 2
+    """A call that was reused may now come before it."""
+    PARENT = 3
+    """Its parent has changed files, or the user has overruled the order."""
+
+
+class Waited(NamedTuple):
+    """The fact `order`, with the gravest of its doubts."""
+
+    text: str = ""
+    doubt: Doubt = Doubt.NONE
+
+    def also(self, other: Waited) -> Waited:
+        return Waited(self.text or other.text, max(self.doubt, other.doubt))
+
+
 def position_in(text: str) -> Position | None:
     with contextlib.suppress(msgspec.MsgspecError):
         return msgspec.json.decode(text, type=Position).cleaned()
@@ -68,6 +92,11 @@ def moment_of(parent: TaskAction, call: ActionRecord, position: Position | None)
 def follows(name: str) -> str:
     """The fact for the rule, in a recovery and in its plan."""
     return name and f"it waits for `{name}`, which runs again"
+
+
+def called_since(newer: ActionRecord) -> str:
+    """The fact for an older counterpart."""
+    return f"run {newer.id.run} has called it since"
 
 
 def end_of(call: ActionRecord) -> dt.datetime:
@@ -89,19 +118,26 @@ class Order:
         old: ActionRecord,
         skipped: Sequence[ActionId],
         caller_change: CallerChange,
-    ) -> str:
-        """`new` repeats `old`. `skipped` are the parents in later runs than that of `old` that did not call it."""
+        *,
+        thorough: bool = False,
+    ) -> Waited:
+        """`new` repeats `old`. `skipped` are the parents in later runs than that of `old` that did not call it. Unless
+        it is `thorough`, the first doubt is taken for the gravest."""
         if position is None:
             rerun = await self._records.database.read(lambda c: _rerun_before(c, new))
         else:
             rerun = position.rerun
-        if reason := follows(rerun) or await self.in_earlier_runs(old, skipped):
-            return reason
-        if position is not None and position.destroyed:
-            return f"its parent has changed or removed {position.destroyed}"
-        if position is None or not (position.previous or position.replaced):
-            return ""
-        return await self._of_changed_parent(new, position, old, caller_change)
+        reason = follows(rerun) or await self.in_earlier_runs(old, skipped)
+        is_overruled = old.rerun == Rerun.KEPT_AFTER
+        found = Waited(reason, Doubt.RERUN if thorough and not is_overruled else Doubt.PARENT) if reason else Waited()
+        if position is None or found.doubt is Doubt.PARENT:
+            return found
+        if position.destroyed:
+            return found.also(Waited(f"its parent has changed or removed {position.destroyed}", Doubt.PARENT))
+        if not (position.previous or position.replaced):
+            return found
+        reason = await self._of_changed_parent(new, position, old, caller_change)
+        return found.also(Waited(reason, Doubt.PARENT if position.replaced else Doubt.REORDERED)) if reason else found
 
     async def in_earlier_runs(self, old: ActionRecord, skipped: Sequence[ActionId]) -> str:
         """A recovery may have run a call again, and then reused `old` by request, or failed before it reached it."""

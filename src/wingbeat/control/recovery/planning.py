@@ -12,8 +12,9 @@ from wingbeat.concurrency.pacing import paced
 from wingbeat.control.data.code import code_of
 from wingbeat.control.recovery import rule
 from wingbeat.control.recovery.edits.verdicts import PICKLE_CHANGED
+from wingbeat.control.recovery.effects import Effects
 from wingbeat.control.recovery.options import Receipt, plan_of
-from wingbeat.control.recovery.order import end_of, end_of_wait, follows
+from wingbeat.control.recovery.order import called_since, end_of, end_of_wait, follows
 from wingbeat.control.recovery.provenance import origin_of
 from wingbeat.control.recovery.recovery import Recovery
 from wingbeat.control.recovery.review import Repetition
@@ -21,7 +22,8 @@ from wingbeat.control.recovery.rule import Cause, Decision
 from wingbeat.control.rpc import wire
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, RunId
-from wingbeat.resources.reuse import REUSE_UNCHANGED, Calls, PlannedCalls, RecoveryPlan
+from wingbeat.resources.records import Rerun
+from wingbeat.resources.reuse import IF_INPUTS_CHANGE, REUSE_UNCHANGED, Calls, PlannedCalls, RecoveryPlan
 from wingbeat.sdk.replay.contract import ALL_UP_TO, MODE_VARIABLE
 
 CHECKED_CALLS = 100
@@ -101,8 +103,12 @@ class Planner:
         self._recovery = recovery
         self._records = records
         self._root = root
+        self._observes = plan_of(root.run_spec).observes
         self._moment = f"{root.id} {root.created_at}"
         self._reusable = Counter[str]()
+        self._unless_inputs = Counter[str]()
+        self._effects = Effects()
+        """Of the calls that will run, if they do what they did."""
         self._run = Counter[tuple[str, str, str, str]]()
         self._warnings: dict[str, None] = {}
 
@@ -113,10 +119,13 @@ class Planner:
         running = Counter[str]()
         for (name, *_), count in self._run.items():
             running[name] += count
-        expected = {name: (self._reusable[name], running[name]) for name in (*self._reusable, *running)}
+        certain = (name for name in (*self._reusable, *running) if name not in self._unless_inputs)
+        expected = {name: (self._reusable[name], running[name]) for name in certain}
+        reusable = [Calls(name, count) for name, count in (self._reusable - self._unless_inputs).items()]
+        reusable += [Calls(name, count, IF_INPUTS_CHANGE) for name, count in self._unless_inputs.items()]
         return RecoveryPlan(
             source=chain[0].run,
-            reusable=tuple(Calls(name, count) for name, count in self._reusable.items()),
+            reusable=tuple(reusable),
             run=tuple(PlannedCalls(name, count, *why) for (name, *why), count in self._run.items()),
             notes=tuple(await self._notes(roots[0])),
             warnings=tuple(self._warnings),
@@ -131,9 +140,13 @@ class Planner:
             skipped = [origin_of(each) for each in call.skipped]
             order = parent.order or follows(after) or await self._recovery.order.in_earlier_runs(old, skipped)
             spec = await self._recovery.next_specs.of(old, parent.spec)
-            decision = await self._decide(parent, call, spec, order)
+            decision = await self._decide(parent, old, spec, order)
+            if decision.reason and await self._can_go_back(parent, call, spec):
+                decision = Decision()
             if decision.reason is None:
                 self._reusable[old.name] += 1
+                if after and not decision.reasons:
+                    self._unless_inputs[old.name] += 1
                 if decision.reasons:
                     self._warnings[f"`{old.name}` will be reused as you asked, although {decision.reasons[0].text}"] = (
                         None
@@ -144,9 +157,24 @@ class Planner:
             reruns.add(call, after or old.name)
             if old.action_type == ActionType.TASK and parent.depth < DEPTH:
                 await self._visit(_Parent(call, spec, after, order, parent, parent.depth + 1))
+            if self._observes and old.action_type != ActionType.CONDITION:
+                is_task = old.action_type == ActionType.TASK
+                self._effects.add(
+                    old.name, (await self._recovery.provenances.of_task(old)).observed if is_task else None
+                )
 
-    async def _decide(self, parent: _Parent, call: _Call, spec: bytes, order: str) -> Decision:
-        old = call.old
+    async def _can_go_back(self, parent: _Parent, call: _Call, spec: bytes) -> bool:
+        """Whether an older result is valid, if the call gets the inputs of that one."""
+        if self._observes and call.old.action_type == ActionType.TASK:
+            for older in call.counterparts[1:]:
+                if not (await self._decide(parent, older, spec, called_since(call.old))).reasons:
+                    return True
+        return False
+
+    async def _effects_since(self, old: ActionRecord) -> list[Effects]:
+        return [*await self._recovery.chains.of_later_runs(self._root, old), self._effects]
+
+    async def _decide(self, parent: _Parent, old: ActionRecord, spec: bytes, order: str) -> Decision:
         is_trace = old.action_type == ActionType.TRACE
         variables = code_of(parent.spec).variables | plan_of(self._root.run_spec).variables
         if is_trace and variables.get(MODE_VARIABLE, "").strip().lower() == "off":
@@ -157,6 +185,7 @@ class Planner:
             new=old,
             spec=spec,
             order=order,
+            effects=partial(self._effects_since, old) if self._observes and old.rerun != Rerun.KEPT_AFTER else None,
             moment=self._moment,
             other_callers=partial(self._other_callers, parent, only_own=is_trace),
             pickled=is_checked and await self._recovery.counterparts.has_pickle(old),
@@ -205,7 +234,7 @@ class Planner:
             )
         if any(reason == PICKLE_CHANGED for _, reason, _, _ in self._run):
             notes.append("a task is pickled when it is called, so it is still reused if its own pickle has not changed")
-        return [*notes, OUTSIDE_DATA] if self._reusable else notes
+        return [*notes, OUTSIDE_DATA] if self._reusable and not self._observes else notes
 
 
 def _override(call: ActionRecord, decision: Decision) -> str:

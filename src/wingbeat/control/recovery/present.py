@@ -13,6 +13,7 @@ from wingbeat.control.data.code import SEARCH_PATH, Code, changed_variable, code
 from wingbeat.control.deployments.tasks import current_specs
 from wingbeat.control.recovery.code_comparison import CodeComparison
 from wingbeat.control.recovery.edits.verdicts import Ignoring, Verdict
+from wingbeat.control.recovery.file_states import FileStates
 from wingbeat.control.recovery.input_digests import InputDigests, context_digest
 from wingbeat.control.recovery.provenance import DeployedCall, ImageUse, InputFiles, Provenance
 from wingbeat.control.recovery.secret_versions import SecretVersions
@@ -69,6 +70,8 @@ class Present(msgspec.Struct, frozen=True):
     """Of a task that did not record what it read: whether its source may read the identity of its run."""
     redeployed: tuple[tuple[str, bool], ...] = ()
     """The deployed tasks that now have other code, and whether only their environment differs."""
+    file_states: dict[str, str] = {}
+    """Of the files that were observed."""
 
 
 class Observer:
@@ -81,6 +84,7 @@ class Observer:
         self._files = files
         self._secrets = secrets
         self._images = images
+        self.states = FileStates()
         self._code = CodeComparison(storage)
         self._digests = InputDigests(storage)
 
@@ -110,11 +114,14 @@ class Observer:
             context="" if inputs is None else context_digest(inputs),
             mentions_run=mentions_run,
             redeployed=tuple(filter(None, redeployed)),
+            file_states=await self.states.of(earlier.observed.files if earlier.observed else ()),
         )
 
     async def _edits(self, earlier: Provenance, call: NewCall, edit: Edit) -> list[str]:
         old, new = code_of(earlier.spec), code_of(call.spec)
         found = await self._code.edits(old, new)
+        if earlier.observed is not None:
+            found = found.for_reader_of(earlier.observed.bundle)
         verdicts = [found.of(*new.entry, ignoring) for ignoring in reversed(Ignoring)]
         paths = {
             (earlier.variables | old.variables).get(SEARCH_PATH),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import datetime as dt
 import zlib
 from collections.abc import Iterable
@@ -21,25 +20,23 @@ from wingbeat.catalog.versions import FileVersions
 from wingbeat.concurrency.pacing import paced
 from wingbeat.control.data.code import Code, code_of
 from wingbeat.control.data.specs import Specs
-from wingbeat.control.data.taskactions import shard_key
 from wingbeat.control.recovery.input_digests import InputDigests, context_digest
 from wingbeat.control.recovery.next_specs import is_deployed_separately
+from wingbeat.control.recovery.observations import Observations
 from wingbeat.control.recovery.options import names_of, plan_of
 from wingbeat.control.recovery.secret_versions import SecretUse, secret_uses
 from wingbeat.control.rpc import wire
 from wingbeat.database import Connection, Records, get_record, list_attempts, rows
 from wingbeat.database.run_facts import Fact, RunFacts, all_facts
-from wingbeat.execution.paths import BadOutputBase, output_prefix
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, CacheStatus, RunId, TaskId
 from wingbeat.resources.dependencies import DEPENDENCIES_FILE, Read, parse_dependencies
 from wingbeat.resources.event_data import CacheHit, IncompleteOutputs
+from wingbeat.resources.observation import Observation, combined
 from wingbeat.resources.records import Rerun
-from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
-from wingbeat.storage.protocol import StorageRefusal
+from wingbeat.storage import Storage
 
 MAX_DEPTH = 100
 """Of runs that started runs, and of results that contain reused results."""
-RECORD_BYTES = 4 << 20
 _REMEMBERED = 4096
 _PARALLEL_READS = 16
 _IN_RUN = "org = ? AND project = ? AND domain = ? AND run = ?"
@@ -111,6 +108,8 @@ class Provenance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     failed_call: str = ""
     has_answer: bool = False
     has_cache_hit: bool = False
+    observed: Observation | None = None
+    """None unless all of its tasks have a complete record."""
 
     @property
     def lacks_record(self) -> bool:
@@ -146,8 +145,10 @@ class _Union:
     failed_call: str = ""
     has_answer: bool = False
     has_cache_hit: bool = False
+    observations: list[Observation | None] = field(default_factory=list)
 
     def add(self, other: Provenance) -> None:
+        self.observations.append(other.observed)
         self.missing = self.missing or other.missing
         self.reads |= other.reads
         self.images.update(other.images)
@@ -161,6 +162,7 @@ class _Union:
         self.has_cache_hit |= other.has_cache_hit
 
     def of(self, own: Provenance) -> Provenance:
+        observations = [each for each in self.observations if each is not None]
         return replace(
             own,
             missing=self.missing,
@@ -174,6 +176,7 @@ class _Union:
             failed_call=self.failed_call,
             has_answer=self.has_answer,
             has_cache_hit=self.has_cache_hit,
+            observed=combined(observations) if len(observations) == len(self.observations) > 0 else None,
         )
 
 
@@ -194,9 +197,8 @@ class Provenances:
     def __init__(self, records: Records, storage: Storage, versions: FileVersions, namespace: str) -> None:
         """`namespace` is that of the TaskActions, which is part of where their outputs go."""
         self._records = records
-        self._storage = storage
         self._versions = versions
-        self._namespace = namespace
+        self.observations = Observations(storage, namespace)
         self._specs = Specs(records)
         self._digests = InputDigests(storage)
         self._known: LRUCache[str, Provenance] = LRUCache(_REMEMBERED)
@@ -218,6 +220,7 @@ class Provenances:
         union = _Union()
         await self._add_own(union, task, tree)
         union.reads &= {Read.CONTEXT}
+        union.observations = [each and each.with_unchecked_writes() for each in union.observations]
         if trace is not None:
             for use in union.images:
                 union.reads |= used.trace_reads if (used := parse_dependencies(use.record)) else set()
@@ -236,20 +239,6 @@ class Provenances:
         if record is None or record.cache_status != CacheStatus.POPULATED:
             return _unrecorded(id.run_id)
         return await self._of_result(record, depth) if depth else await self.of_task(record)
-
-    def folder_of(self, task: ActionId, run_output_base: str) -> str:
-        """That of a task's attempts."""
-        with contextlib.suppress(BadOutputBase):
-            first_attempt = output_prefix(
-                run_output_base,
-                namespace=self._namespace,
-                object_name=shard_key(task, run_output_base) or task.object_name,
-                action=task.action,
-                attempt=1,
-                root=self._storage.base_uri,
-            )
-            return first_attempt.rpartition("/")[0]
-        return ""
 
     async def _of_result(self, task: ActionRecord, depth: int) -> Provenance:
         origin = await self._get(origin_of(task)) if task.recovered_from else task
@@ -321,7 +310,7 @@ class Provenances:
     async def _add_own(self, union: _Union, task: ActionRecord, tree: _Tree) -> None:
         spec = await self._specs.of(task)
         code = code_of(spec)
-        record = await self._record_of(task) if code.is_python else b""
+        record = await self.observations.read(task, DEPENDENCIES_FILE) if code.is_python else b""
         if used := parse_dependencies(record):
             union.reads |= used.reads
         elif code.is_python:
@@ -331,6 +320,8 @@ class Provenances:
             union.reads.add(Read.CONTEXT)
             if await self._records.database.read(lambda c: _may_be_incomplete(c, task.id)):
                 union.missing = f"its outputs in run {task.id.run} may be incomplete, because a task was terminated"
+        observes = tree.root is not None and plan_of(tree.root.run_spec).observes
+        union.observations.append(await self.observations.of(task) if observes else None)
         union.images.add(ImageUse(task.environment, code.image, code.is_python, record))
         union.secrets.update(dict.fromkeys(secret_uses(task.id.run_id, spec, tree.facts)))
         await self._add_files(union, task)
@@ -377,13 +368,6 @@ class Provenances:
                     union.failed_call = union.failed_call or root.name
                 if root.task and is_deployed_separately(theirs.spec, await self._specs.of(task)):
                     union.deployed.setdefault(root.task, DeployedCall(root.task, theirs.spec, task.created_at))
-
-    async def _record_of(self, task: ActionRecord) -> bytes:
-        uri = f"{self.folder_of(task.id, task.run_output_base)}/{DEPENDENCIES_FILE}"
-        try:
-            return await self._storage.get(uri, limit=RECORD_BYTES)
-        except (ObjectMissing, OutsideStorage, StorageRefusal, ValueError):
-            return b""
 
     async def _get(self, id: ActionId) -> ActionRecord | None:
         return await self._records.database.read(lambda c: get_record(c, id))

@@ -4,14 +4,14 @@ A child is recorded as RECOVERED, and never runs, if it has a counterpart (see `
 accepts. The root action always runs: it is what decides which children there are.
 
 Where to look is an annotation of each parent: its counterparts, newest first, each as `RUN`, or `RUN/ACTION` if the
-name differs. An older one counts only for calls that the newer ones never made, as when a fix failed early. A
-counterpart that was itself reused has its children in the run that computed it.
+name differs. An older one counts for calls that the newer ones never made, as when a fix failed early, and under
+observation also after an edit was undone. A counterpart that was itself reused has its children in the run
+that computed it.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Collection
 from functools import partial
 from typing import Any
@@ -27,9 +27,10 @@ from wingbeat.control.masking.runs import RunMasks
 from wingbeat.control.recovery.answers import Answers
 from wingbeat.control.recovery.cache_entries import CacheEntries
 from wingbeat.control.recovery.counterparts import Counterparts, Match, result_of
+from wingbeat.control.recovery.effects import Chains
 from wingbeat.control.recovery.next_specs import NextSpecs
 from wingbeat.control.recovery.options import Receipt, check_names, names_of, plan_of
-from wingbeat.control.recovery.order import Order, Position, moment_of
+from wingbeat.control.recovery.order import Doubt, Order, Position, Waited, called_since, moment_of
 from wingbeat.control.recovery.present import KnownImages, Observer
 from wingbeat.control.recovery.provenance import Provenances
 from wingbeat.control.recovery.review import Repetition, Review
@@ -39,7 +40,7 @@ from wingbeat.control.recovery.trace_reuse import NOT_ASKED, ReuseRequest, Trace
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.control.rpc.names import missing_run
-from wingbeat.database import Connection, RecordNotFound, Records
+from wingbeat.database import Connection, Records
 from wingbeat.database.run_facts import Fact, add_fact
 from wingbeat.engine import parse_template
 from wingbeat.resources import (
@@ -59,6 +60,7 @@ from wingbeat.resources.reuse import LABEL_RERUN
 from wingbeat.resources.taskaction import (
     ANNOTATION_CACHE_OVERWRITE,
     ANNOTATION_RECOVER_AFTER,
+    ANNOTATION_RECOVER_DOUBT,
     ANNOTATION_RECOVER_FROM,
     ANNOTATION_SECRET_VERSIONS,
 )
@@ -70,8 +72,6 @@ log = structlog.get_logger("wingbeat.control")
 REMEMBERED_RUNS = 256
 SILENT_SECONDS = 1.0
 """A run says that it waits for a comparison that takes longer."""
-EARLIER_RUNS = 5
-"""Of a chain of recoveries, in which a call is looked for."""
 
 
 class Taken(msgspec.Struct):
@@ -84,7 +84,7 @@ class Taken(msgspec.Struct):
     """Why it runs."""
     lost: bool = False
     """Whether that is because data is missing."""
-    order: str = ""
+    order: Waited = Waited()
     """The fact `order` of the rule, which the calls below it inherit."""
 
 
@@ -112,7 +112,9 @@ class Recovery:
         self.counterparts = Counterparts(records, storage)
         self.next_specs = NextSpecs(records)
         self.order = Order(records)
-        self.review = Review(records, storage, provenances, observer, inventories)
+        self.provenances = provenances
+        self.chains = Chains(records, storage, provenances, observer.states)
+        self.review = Review(records, storage, provenances, observer, inventories, self.chains)
         self.cache_entries = CacheEntries(records, storage, provenances, observer, inventories, masks)
         self._answers = Answers(records, self.review, self.next_specs)
         self._traces = TraceReuse(records, storage, provenances, self.review, self.order)
@@ -137,22 +139,11 @@ class Recovery:
                 f"{run.project}/{run.domain}; {advice.RECOVER_RUN(source, run=source.run)}"
             )
         caller().require(Role.VIEWER, source.project, "recovering a run")
-        if not (chain := await self._chain(source)):
+        if not (chain := [each.id.run_id for each in await self.chains.roots(source)]):
             raise missing_run(source)
         plan = plan_of(run_spec.SerializeToString(deterministic=True))
         await self._records.database.read(lambda c: check_names(c, plan, chain))
         return ",".join(each.run for each in chain)
-
-    async def _chain(self, run: RunId) -> list[RunId]:
-        roots: list[ActionRecord] = []
-        with contextlib.suppress(RecordNotFound):
-            while run.run and len(roots) < EARLIER_RUNS:
-                root = await self._records.get(run.action(ROOT_ACTION))
-                if roots and root.created_at > roots[-1].created_at:  # It was pruned, and its name used again.
-                    break
-                roots.append(root)
-                run = msgspec.structs.replace(run, run=plan_of(root.run_spec).earlier)
-        return [each.id.run_id for each in roots]
 
     async def take(
         self,
@@ -176,19 +167,48 @@ class Recovery:
             match = await self.counterparts.find(record, place, asker, claimed)
             was_called |= match.was_called
             if (old := match.earlier) is not None:
-                if not found:
-                    call = await self._repetition(root, parent, record, spec, match, old, places[:index], position)
-                    taken = await self._judge(root, call)
-                if taken.event:
-                    return taken
+                if not found or self._may_go_back(root, old, found):
+                    waited = await self._waited(root, parent, record, old, places[:index], position)
+                    waited = waited.also(Waited(called_since(found[0]), Doubt.RERUN)) if found else waited
+                    call = self._repetition(root, parent, record, spec, match, old, waited, position)
+                    judged = await self._judge(root, call, may_overrule=not found)
+                    if judged.event:
+                        return judged
+                    taken = taken if found else msgspec.structs.replace(judged, order=waited)
                 found.append(old)
-        record.rerun = Rerun.RAN_AFTER if taken.order else Rerun.RAN
+        record.rerun = Rerun.RAN_AFTER if taken.order.text else Rerun.RAN
         if not found:
             return Taken(stale="its inputs are new" if was_called else f"run {places[0].run} did not call it")
         sources = dict.fromkeys(result_of(each).removesuffix(f"/{record.id.action}") for each in found)
         return msgspec.structs.replace(taken, source=",".join(sources))
 
-    async def _repetition(
+    def _may_go_back(self, root: ActionRecord, old: ActionRecord, newer: list[ActionRecord]) -> bool:
+        is_other = all(result_of(each) != result_of(old) for each in newer)
+        return is_other and old.action_type == ActionType.TASK and plan_of(root.run_spec).observes
+
+    async def _waited(
+        self,
+        root: ActionRecord,
+        parent: TaskAction,
+        new: ActionRecord,
+        old: ActionRecord,
+        skipped: list[ActionId],
+        position: Position | None,
+    ) -> Waited:
+        annotations, thorough = parent.metadata.annotations, plan_of(root.run_spec).observes
+        waited = Waited()
+        if inherited := annotations.get(ANNOTATION_RECOVER_AFTER, ""):
+            waited = Waited(inherited, Doubt(int(annotations.get(ANNOTATION_RECOVER_DOUBT, Doubt.PARENT))))
+        if waited.doubt is not Doubt.PARENT:
+            caller_change = partial(self.review.caller_change, root)
+            waited = waited.also(
+                await self.order.of_call(new, position, old, skipped, caller_change, thorough=thorough)
+            )
+        if not waited.text and new.action_type == ActionType.CONDITION:
+            return Waited(await self._answers.pending_call(root, new, old), Doubt.PARENT)
+        return waited
+
+    def _repetition(
         self,
         root: ActionRecord,
         parent: TaskAction,
@@ -196,28 +216,29 @@ class Recovery:
         spec: bytes,
         match: Match,
         old: ActionRecord,
-        skipped: list[ActionId],
+        waited: Waited,
         position: Position | None,
     ) -> Repetition:
-        order = parent.metadata.annotations.get(ANNOTATION_RECOVER_AFTER, "")
-        order = order or await self.order.of_call(new, position, old, skipped, partial(self.review.caller_change, root))
-        if not order and new.action_type == ActionType.CONDITION:
-            order = await self._answers.pending_call(root, new, old)
+        effects = partial(self.chains.since, root, old, reordered=waited.doubt is Doubt.REORDERED)
         return Repetition(
             old=old,
             new=new,
             spec=spec,
-            order=order,
+            order=waited.text,
+            effects=None if waited.doubt is Doubt.PARENT else effects,
             moment=moment_of(parent, new, position),
             other_callers=partial(self._answers.other_callers, root, new, old),
             pickled=match.pickled,
         )
 
-    async def _judge(self, root: ActionRecord, call: Repetition) -> Taken:
+    async def _judge(self, root: ActionRecord, call: Repetition, *, may_overrule: bool) -> Taken:
+        """The user's request to reuse a task means its newest result."""
         record, old = call.new, call.old
         decision = await self._decide(root, call)
+        if decision.reasons and not may_overrule:
+            return Taken()
         if reason := decision.reason:
-            return Taken(stale=reason.text, lost=reason.cause is Cause.LOST_OUTPUTS, order=call.order)
+            return Taken(stale=reason.text, lost=reason.cause is Cause.LOST_OUTPUTS)
         if decision.reasons:
             await self._warn(root, f"`{record.name}` was reused as you asked, although {decision.reasons[0].text}")
         record.rerun = decision.kept
@@ -271,8 +292,11 @@ class Recovery:
         ):
             secrets = [(each.group, each.key) for each in declared]
             annotations[ANNOTATION_SECRET_VERSIONS] = await self._secrets.of_worker(action.id.run_id, secrets)
-        if taken.order:
-            annotations[ANNOTATION_RECOVER_AFTER] = taken.order
+        if taken.order.text:
+            annotations[ANNOTATION_RECOVER_AFTER] = taken.order.text
+            annotations[ANNOTATION_RECOVER_DOUBT] = f"{taken.order.doubt:d}"
+        if taken.source and not record.parent:
+            await self.chains.begin(record)
         if not taken.source and LABEL_RERUN not in annotations:
             return
         root = await self._root(record.id) if record.parent else record

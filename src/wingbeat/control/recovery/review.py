@@ -17,6 +17,7 @@ from wingbeat.catalog.operations import Operations
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.recovery import rule
 from wingbeat.control.recovery.edits.verdicts import Verdict
+from wingbeat.control.recovery.effects import Chains, Effects
 from wingbeat.control.recovery.input_digests import InputDigests, exact
 from wingbeat.control.recovery.options import names_of, plan_of
 from wingbeat.control.recovery.present import NewCall, Observer
@@ -45,6 +46,8 @@ class Repetition(msgspec.Struct, frozen=True, kw_only=True):
     moment: str
     other_callers: Callable[[], Awaitable[str]]
     """How the tasks above it differ from those above the earlier call. For a trace, only its own task counts."""
+    effects: Callable[[], Awaitable[list[Effects]]] | None = None
+    """For `Facts.effects`."""
     pickled: bool = False
     """Whether an input is a pickle."""
     check_outputs: bool = True
@@ -56,8 +59,15 @@ class Review:
     All methods raise Busy and StorageUnavailable for a fact that is unavailable now, and clients then ask again."""
 
     def __init__(
-        self, records: Records, storage: Storage, provenances: Provenances, observer: Observer, inventories: Inventories
+        self,
+        records: Records,
+        storage: Storage,
+        provenances: Provenances,
+        observer: Observer,
+        inventories: Inventories,
+        chains: Chains,
     ) -> None:
+        self._chains = chains
         self._records = records
         self._provenances = provenances
         self._observer = observer
@@ -80,6 +90,9 @@ class Review:
         else:
             facts = await self._of_task(root, call)
         facts = replace(facts, order=call.order, reused_names=plan.reuse)
+        if facts.comparison and facts.comparison[0].observed:
+            effects = await call.effects() if call.effects and call.order else None
+            facts = replace(facts, effects=effects, history=await self._chains.history(root))
         waivers = rule.NAMED if plan.reuse & names else _general_waivers(root)
         decision = rule.decide(facts, waivers)
         if old.output_uri and old.action_type != ActionType.CONDITION and call.check_outputs and not decision.reason:
@@ -97,6 +110,7 @@ class Review:
             facts = Facts(
                 # Many tasks only log their run's name, or get it from a library that does.
                 comparison=(earlier, replace(present, mentions_run=False)),
+                history=await self._chains.history(root) if earlier.observed else None,
                 other_inputs="" if new.parent else await self.other_inputs(old, new),
             )
             reason = rule.decide(facts, _general_waivers(root)).reason

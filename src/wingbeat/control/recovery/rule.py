@@ -2,23 +2,29 @@
 
 A result is reused only if its call succeeded; its code, inputs and environment are equal; its files are whole and
 unchanged; no call below it had failed; and no call that it waited for has run again. A missing fact counts as changed.
+
+For a call that was observed, its files are all those that it used, and a call that has run again counts only if it has
+changed one of them, or if both have used the network.
 """
 
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
 
 from wingbeat.catalog.versions import changed_data
 from wingbeat.control.data.code import changed_variable, code_of, may_move
+from wingbeat.control.recovery.effects import Effects, History, first_change
 from wingbeat.control.recovery.present import Present
 from wingbeat.control.recovery.provenance import Provenance
 from wingbeat.control.recovery.secret_versions import UNREADABLE
 from wingbeat.resources.dependencies import Read
+from wingbeat.resources.observation import UNCHECKED, Access
 from wingbeat.resources.records import Rerun
+from wingbeat.sdk.filesystem.states import MISSING, UNKNOWN
 
 
 class Cause(enum.Enum):
@@ -88,6 +94,10 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     changed_outputs: str = ""
     order: str = ""
     """See `order.py`. The cache has none, because the user has declared the task pure."""
+    effects: Sequence[Effects] | None = None
+    """Of all the calls that `order` may mean, if it rests on nothing else."""
+    history: History | None = None
+    """For an observed result in a recovery. Without it, only the files that were read count."""
     in_recovery: bool = True
     reused_names: frozenset[str] = frozenset()
     """The tasks that the user wants reused."""
@@ -135,12 +145,52 @@ def _reasons(facts: Facts) -> Iterator[RunReason]:
     yield RunReason(Cause.INPUTS, facts.other_inputs)
     if facts.comparison:
         yield from _changes(*facts.comparison, facts.reused_names)
+        yield RunReason(Cause.FILES, next(_changed_files(*facts.comparison, facts.history), ""))
     yield RunReason(Cause.CODE, facts.other_code)
     yield RunReason(Cause.LOST_OUTPUTS, facts.lost_outputs)
     yield RunReason(Cause.FILES, facts.changed_outputs)
     if facts.comparison and facts.in_recovery and (failed := facts.comparison[0].failed_call):
         yield RunReason(Cause.FAILURE_BELOW, f"its call of `{failed}` had not succeeded")
-    yield RunReason(Cause.ORDER, facts.order)
+    yield RunReason(Cause.ORDER, facts.order and _of_order(facts))
+
+
+def _of_order(facts: Facts) -> str:
+    if facts.effects is None or facts.comparison is None or any(each.unobserved for each in facts.effects):
+        return facts.order
+    (earlier, now), effects = facts.comparison, facts.effects
+    if earlier.observed is None or earlier.missing:
+        return facts.order
+    for path, use in earlier.observed.files.items():
+        is_as_read = use.access is Access.READ and now.file_states[path] == use.state
+        if use.access is not Access.TOUCHED and not is_as_read and (name := first_change(effects, path)):
+            return f"it uses {path}, which `{name}` has changed"
+    name = next((each.connected for each in effects if each.connected), "")
+    return f"it uses the network, as `{name}` has since" if name and earlier.observed.addresses else ""
+
+
+def _changed_files(earlier: Provenance, now: Present, history: History | None) -> Iterator[str]:
+    """What the chain's own calls have written since is no edit."""
+    for path, use in earlier.observed.files.items() if earlier.observed and not earlier.missing else ():
+        if use.access is Access.TOUCHED or use.state == UNCHECKED:
+            continue
+        state, last = now.file_states[path], history.last_writes.get(path) if history else None
+        expected = {use.state, last.state if last and last.at > use.at else use.state} - {UNKNOWN}
+        if use.access is Access.READ:
+            if state not in expected:
+                yield f"it {_verb(path, use.state)} {path}, which changed"
+        elif history is not None:
+            if history.replaced_at.get(path, 0.0) > use.at:  # A call in between may run, and need it as it was.
+                expected = {use.state}
+            at_start = history.at_start.get(path, state)
+            is_known = history.unobserved_until < use.at
+            if state == MISSING and MISSING not in expected:
+                yield f"it wrote {path}, which is gone"
+            elif (is_known and at_start not in expected) or (path in history.by_parents and state != at_start):
+                yield f"it wrote {path}, which has changed since"
+
+
+def _verb(path: str, state: str) -> str:
+    return "looked for" if state == MISSING else "listed" if path.endswith("/") else "read"
 
 
 def _changes(earlier: Provenance, now: Present, reused_names: frozenset[str]) -> Iterator[RunReason]:

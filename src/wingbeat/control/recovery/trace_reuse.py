@@ -176,9 +176,9 @@ class TraceReuse:
     ) -> TraceDecision:
         caller = await self._records.get(task.id)
         order = task.metadata.annotations.get(ANNOTATION_RECOVER_AFTER, "")
-        order = order or await self._order.of_call(
-            trace, position, old, skipped, partial(self._review.caller_change, root)
-        )
+        if not order:
+            caller_change = partial(self._review.caller_change, root)
+            order = (await self._order.of_call(trace, position, old, skipped, caller_change)).text
         call = Repetition(
             old=old,
             new=trace,
@@ -230,7 +230,7 @@ class TraceReuse:
         return TraceDecision(reply=True, warning=warning)
 
     def _folder_of(self, trace: ActionRecord) -> str:
-        return self._provenances.folder_of(parent_of(trace), trace.run_output_base)
+        return self._provenances.observations.folder_of(parent_of(trace), trace.run_output_base)
 
     async def _get(self, id: ActionId) -> ActionRecord | None:
         return await self._records.database.read(lambda c: get_record(c, id))

@@ -23,8 +23,9 @@ from collections.abc import Callable, Collection
 from typing import Any, NoReturn, Protocol
 
 from ...sdk.modules import PROGRAMS
-from ...sdk.runtime import ports
+from ...sdk.runtime import ports, unobserved
 from ...sdk.runtime.masking import SOURCES_VARIABLE
+from ..observation import launch as observation
 from ..system import host, mount_namespace, port_guard
 from ..system import redirect as redirecting
 from . import libraries
@@ -209,7 +210,10 @@ def run_child(
             )
             if request.get("hide"):
                 mount_namespace.hide(**request["hide"])
-        if redirect is not None and request.get("guarded"):
+        if redirect is not None and request.get("observed"):
+            if observation.enter(redirect):
+                request["env"][unobserved.OBSERVED_VARIABLE] = "1"
+        elif redirect is not None and request.get("guarded"):
             if not enter_redirect(functools.partial(redirecting.enter, guarded=True), redirect):
                 raise OSError("the app's ports cannot be restricted to this user")
         elif redirect is not None and request.get("private_ports") and not request.get("ports"):
@@ -394,6 +398,7 @@ def run_sdk(
         reload_fsspec()
     libraries.reseed()
     sdk.revive()
+    unobserved.hide_searches()
     if watcher is not None:
         watcher.start(program)
     if program == "fserve":

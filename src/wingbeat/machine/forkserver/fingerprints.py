@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from types import CodeType
 from typing import NamedTuple
 
+from ...sdk.runtime.unobserved import unobserved
 from .openings import is_standard, opening_of
 
 MAX_FILES = 5000
@@ -116,6 +117,7 @@ class UnpackedBundle:
             warnings.simplefilter("ignore")  # The import shows them.
             return _Sources({file: ast.parse(text) for file, text in self._read(files, MAX_SOURCE_BYTES)})
 
+    @unobserved()
     def _digest(self, sources: _Sources, extents: dict[str, Extent]) -> str:
         files = self._files()
         modules = sorted(file for file in files if file.endswith(".py"))  # A new one may be found by an import.

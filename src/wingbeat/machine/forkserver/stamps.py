@@ -8,6 +8,8 @@ import sys
 import zlib
 from collections.abc import Iterable, Mapping
 
+from ...sdk.runtime.unobserved import unobserved
+
 _SITES = ("site-packages", "dist-packages")
 
 
@@ -31,6 +33,7 @@ def is_lazy(module: object) -> bool:
     return not object.__getattribute__(module, "__spec__").loader_state.get("is_loading")
 
 
+@unobserved()
 def stamp(path: str) -> int:
     """Changes when a file is written or a package is installed. For other folders, which may also receive data files,
     it changes when an importable name comes or goes."""

@@ -16,8 +16,9 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from ..observation import launch as observation
 from ..system import host, port_guard, redirect
-from .child import SCRIPT, run_child, start_time
+from .child import SCRIPT, close_descriptors, exit_after, reset_signals, run_child, start_time
 from .masking import Masker
 from .monitor import Child, ChildMonitor
 from .output import Log, SharedLog
@@ -257,6 +258,10 @@ class Zygote(Runtime, Supervisor):
         ports = {int(declared): given for declared, given in request.get("ports", {}).items()}
         child.guarded = request["guarded"] = bool(ports and request.get("private_ports") and not port_guard.why_not())
         ours, theirs = socket.socketpair() if ports and host.LINUX else (None, self.guard_ports(child, request))
+        observer = to_child = None
+        if request.get("observe") and theirs is None and observation.is_supported():
+            observer, (to_child, theirs) = observation.Observer(request), socket.socketpair()
+        request["observed"] = observer is not None
 
         def main(output: int, ready: int) -> None:
             run_child(self, request, request["argv"], start.is_sdk, not start.forked, output, ready, theirs)
@@ -266,8 +271,25 @@ class Zygote(Runtime, Supervisor):
                 theirs.close()
             if ours is not None:
                 self.selector.register(ours, selectors.EVENT_READ, lambda _: self.redirects(child, ours, ports))
+            if observer is not None and to_child is not None:
+                start_observer(observer, child.pid, to_child)
 
         return main, started
+
+
+def start_observer(observer: observation.Observer, pid: int, to_child: socket.socket) -> None:
+    """If there is no process for it, the launch goes on unobserved."""
+
+    def observe() -> int:
+        reset_signals()
+        os.setsid()
+        close_descriptors({to_child.fileno()})
+        host.set_process_name("wingbeat-observer")
+        return observer.run(pid, to_child)
+
+    with to_child, contextlib.suppress(OSError):
+        if os.fork() == 0:
+            exit_after(observe)
 
 
 def masker_of(request: dict[str, Any]) -> Masker:

@@ -157,6 +157,7 @@ class Spawner:
             view=view,
             ports=spec.ports,
             private_ports=spec.private_ports,
+            observe=msgspec.to_builtins(spec.observe),
             log_folder=spec.log_folder,
             **{"env": env, **sandbox},
         )

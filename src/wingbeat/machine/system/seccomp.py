@@ -25,7 +25,7 @@ _CONTINUE = 1
 _REPLACE, _AND_REPLY = 1, 2
 _ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
 _PIDFD_OPEN, _PIDFD_GETFD = 434, 438
-_ARCHITECTURES = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
+ARCHITECTURES = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
 _CALLS = ("seccomp", "bind", "listen", "connect", "accept", "accept4", "setsockopt")
 _NUMBERS = {
     "x86_64": dict(zip(_CALLS, (317, 49, 50, 42, 43, 288, 54))),  # noqa: B905 (an app's image may have Python 3.9)
@@ -95,17 +95,23 @@ def install(*names: str, interruptible: bool = False) -> int:
     if machine not in _NUMBERS or ctypes.sizeof(ctypes.c_void_p) != 8:
         raise OSError(errno.ENOSYS, f"not supported on {machine}")
     numbers = _NUMBERS[machine]
+    code = _program(ARCHITECTURES[machine], [numbers[name] for name in names], numbers["setsockopt"])
+    if not interruptible:
+        with contextlib.suppress(OSError):
+            return install_filter(code, _NEW_LISTENER | _KILLABLE)
+    return install_filter(code, _NEW_LISTENER)
+
+
+def install_filter(code: bytes, flags: int = 0) -> int:
+    """For this process and all that it starts, in which setuid programs then gain no privileges. Raises OSError."""
     libc = ctypes.CDLL(None, use_errno=True)
-    code = _program(_ARCHITECTURES[machine], [numbers[name] for name in names], numbers["setsockopt"])
     memory = ctypes.create_string_buffer(code, len(code))
     program = _Program(len(code) // 8, ctypes.addressof(memory))
-    if libc.prctl(_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    for more in (0,) if interruptible else (_KILLABLE, 0):
-        flags = _NEW_LISTENER | _SPEC_ALLOW | more
-        descriptor = int(libc.syscall(numbers["seccomp"], _FILTER, flags, ctypes.byref(program)))
-        if descriptor >= 0:
-            return descriptor
+    number = _NUMBERS[platform.machine()]["seccomp"]
+    if libc.prctl(_NO_NEW_PRIVS, 1, 0, 0, 0) == 0:
+        result = int(libc.syscall(number, _FILTER, flags | _SPEC_ALLOW, ctypes.byref(program)))
+        if result >= 0:
+            return result
     raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 

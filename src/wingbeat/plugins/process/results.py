@@ -15,6 +15,7 @@ from wingbeat.plugins.attempt.description import enforced_memory_limit
 from wingbeat.plugins.attempt.outcome import Exit, Outcome, exit_outcome
 from wingbeat.plugins.attempt.results import as_transition, clear, conclude
 from wingbeat.plugins.common.traceback import SEARCHED_LINES, last_traceback
+from wingbeat.plugins.process import observing
 from wingbeat.plugins.process.frameworks import LocalJob
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ActionId, ErrorInfo, PluginPhase
@@ -84,10 +85,21 @@ class Results:
             return Transition(phase=PluginPhase.PERMANENT_FAILURE, error=status.error)
         log = partial(self._log_tail, self._log_path(context.id, context.attempt), SEARCHED_LINES)
         transition = await conclude(self._storage, context, exit, log)
+        if observing.is_observed(context):
+            transition = await self._with_observation(context, transition, log)
         if not status.sandboxed or transition.error is None:
             return transition
         message = with_sandbox_hint(transition.error.message, self._storage.base_uri)
         return replace(transition, error=replace(transition.error, message=message))
+
+    async def _with_observation(
+        self, context: TaskExecutionContext, transition: Transition, log: Callable[[], Awaitable[list[str]]]
+    ) -> Transition:
+        error = transition.error
+        if error is not None and any("no new privileges" in line for line in (error.message, *await log())):
+            error = replace(error, message=error.message + observing.SETUID_HINT)
+        events = await observing.events(self._storage, context)
+        return replace(transition, error=error, reasons=events + transition.reasons)
 
     async def clear(self, context: TaskExecutionContext) -> None:
         await clear(self._storage, context)

@@ -16,6 +16,7 @@ from wingbeat.plugins.common.secrets import Secrets, placement, secret_sources, 
 from wingbeat.plugins.process.editor import with_editor
 from wingbeat.plugins.process.frameworks import local_job
 from wingbeat.plugins.process.mounts import granted_mounts
+from wingbeat.plugins.process.observing import observing
 from wingbeat.plugins.process.places import Place, Places
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
@@ -50,6 +51,8 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Adds what another `Machine` needs to know of a launch. Raises PermanentPluginError."""
     allocates: bool = False
     """Its `Machine` is a batch scheduler, which gives a framework's task the nodes and workers that it declares."""
+    data_port: Callable[[], int] | None = None
+    """The server's. Without it, no task is observed."""
     private_framework_ports: bool = False
     """Whether a framework's ports must be closed to other users. A sandbox has a network of its own."""
 
@@ -113,6 +116,8 @@ class Specs:
             spec = job.launch(
                 spec, "python" if place.within else place.interpreter, self._settings.private_framework_ports
             )
+        if self._frameworks and self._settings.data_port and not place.within:
+            spec = msgspec.structs.replace(spec, observe=observing(context, spec, self._settings.data_port()))
         spec = place.within(spec) if place.within else spec
         return await self._settings.adapt(context, spec) if self._settings.adapt else spec
 

@@ -24,6 +24,7 @@ from .reads import UNATTRIBUTED, reads_of
 from .reads import current as current_reads
 from .reads import install as install_reads
 from .termination import RECORD_TRACE, RUN_TASK
+from .unobserved import hide_searches, unobserved
 from .working_copy import guarding
 
 FEATURE = "record of dependencies"
@@ -73,6 +74,7 @@ class Record:
             self._saved = "failed"
             await self._discard()
 
+    @unobserved()
     def _facts(self) -> dict[str, Any]:
         everything = self._runs_elsewhere or IMPORTS.has_started_process()
         return {
@@ -168,6 +170,7 @@ def install() -> None:
     if unmet(NEEDS):
         return
     import_module("flyte._bin.runtime")  # Its parser reads the run's variables, and must count as the SDK's library.
+    hide_searches()  # In a fresh interpreter. A fork of the zygote does it when it starts.
     IMPORTS.install()
     install_reads()
     replace(_RUN, _recording)

@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote
 
+from .unobserved import unobserved
+
 SDK = frozenset({"flyte", "wingbeat", "wingbeat_client", "_wingbeat"})
 """The distributions and top-level modules that never count."""
 SITES = ("site-packages", "dist-packages")
@@ -60,6 +62,7 @@ def read_or_empty(path: str) -> bytes:
         return b""
 
 
+@unobserved()
 def scan(sites: Iterable[str], read: Callable[[str], bytes] = read_or_empty) -> dict[str, Distribution]:
     """By name. An earlier folder hides a later one, as on `sys.path`."""
     found: dict[str, Distribution] = {}

@@ -98,6 +98,7 @@ def start_console(
         server=status,
         slurm_jobs=host.slurm_jobs,
         feed=control.feed,
+        provenances=control.provenances,
     )
     return [
         *routes.PAGES.bind(pages),

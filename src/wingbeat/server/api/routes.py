@@ -21,6 +21,7 @@ from wingbeat.control.deployments.ticks import Tick
 from wingbeat.control.masking.runs import RunMasks
 from wingbeat.control.pruning.retention import Pruned
 from wingbeat.control.pruning.usage import ProjectUsage, UsageReport, UsageRequest
+from wingbeat.control.recovery.provenance import Provenances
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, connect_error
 from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
@@ -78,6 +79,7 @@ from wingbeat.server.api.triggers import (
     triggers,
 )
 from wingbeat.server.api.uploads import MAX_UPLOAD, Uploads
+from wingbeat.server.api.used_files import UsedFiles, used_files
 from wingbeat.server.web import openapi
 from wingbeat.server.web.asgi import HTTP_STATUS
 from wingbeat.server.web.responses import Request, Response, json_response
@@ -133,6 +135,7 @@ class Console:
     server: ServerMonitor | None = None
     slurm_jobs: Callable[[], list[Job]] = list
     feed: Feed | None = None
+    provenances: Provenances | None = None
 
     @cached_property
     def code_viewer(self) -> CodeViewer:
@@ -174,6 +177,10 @@ class Console:
 
     async def cache_miss(self, query: q.ActionQuery) -> CacheMiss:
         return await explain_miss(self.db, self.storage, self.masks, query)
+
+    async def used_files(self, query: q.ActionQuery) -> UsedFiles:
+        assert self.provenances is not None
+        return await used_files(self.records, self.provenances, self.storage.base_uri, query.action_id.run_id)
 
     async def holds(self, record: ActionRecord) -> Holds:
         blocker = await suspension_blocker(self.store, self.storage, self.settings.namespace, record)
@@ -257,6 +264,7 @@ V1.json(GET, f"{IN}/samples", viewer(), q.AttemptQuery, UsageHistory, lambda c, 
 V1.json(GET, f"{IN}/compare", viewer(), q.CompareQuery, Comparison, lambda c, r: compare(c.db, c.storage, r))
 V1.json(GET, f"{IN}/cache-miss", viewer(), q.ActionQuery, CacheMiss, Console.cache_miss)
 V1.json(GET, f"{IN}/recovery", viewer(), q.ActionQuery, RecoveryReport, lambda c, r: recovery_report(c.db, r))
+V1.json(GET, f"{IN}/used-files", runner(), q.ActionQuery, UsedFiles, Console.used_files)
 V1.json(GET, f"{IN}/code", viewer(), q.CodeQuery, CodeView, lambda c, r: c.code_viewer.view(r))
 V1.json(GET, f"{IN}/follow-ups", viewer(), q.ActionQuery, list[FollowUp], lambda c, r: follow_ups_of(c.db, r))
 V1.json(GET, f"{IN}/calls", viewer(), q.TriggersQuery, list[CalledTask], lambda c, r: called_tasks(c.db, c.totals, r))

@@ -237,6 +237,7 @@ class Server(Assembly):
             report_usage=settings.images not in ("podman", "docker"),
             free_port=free_port,
             editor_key=partial(editor_key, self.control.vault),
+            data_port=lambda: self.data_server.port,
             private_framework_ports=settings.isolation != "sandbox" and not settings.open_framework_ports,
         )
         masks = self.control.masks

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache, cached_property
 from itertools import chain
+from pathlib import PurePosixPath
 
 from wingbeat.control.recovery.edits import vocabulary as known
 from wingbeat.control.recovery.edits.effects import Effects
@@ -23,6 +24,7 @@ from wingbeat.control.recovery.edits.vocabulary import Reach
 
 NAMED = 3
 """Changes in one reason."""
+MAX_CHANGED_PATHS = 1000
 
 _Skipped = frozenset[Kind]
 """The kinds of nodes that a verdict does not enter."""
@@ -57,7 +59,22 @@ def compare(old: Bundle, new: Bundle) -> Edits:
         return pair.edits(Verdict.of_all(f"{changed}, and {links[0]} is a link, which may lead there"), for_all=True)
     if unparsed := [module.path for graph in graphs for module in graph.entries if not module.file.parsed]:
         return pair.edits(Verdict.of_all(f"{changed}, and the server's Python cannot parse {_listed(unparsed)}"))
-    return pair.edits(Verdict.of_all(f"{changed}, and the task is not a decorated function of the bundle"))
+    otherwise = Verdict.of_all(f"{changed}, and the task is not a decorated function of the bundle")
+    edits, paths = pair.edits(otherwise), {*data, *pair.unused, *_changed_folders(old, new)}
+    if not paths or len(paths) > MAX_CHANGED_PATHS:
+        return edits
+    of_source = _Pair(*graphs, sources, [], counts_unused=False).edits(otherwise) if data or pair.unused else edits
+    return Edits(edits.otherwise, edits.tasks, frozenset(paths), of_source)
+
+
+def _changed_folders(old: Bundle, new: Bundle) -> set[str]:
+    """See `Edits.changed_paths`. It also has the files that came or went."""
+    before, after = (
+        {each for path in (*bundle.sources, *bundle.data) for each in (path, *map(str, PurePosixPath(path).parents))}
+        for bundle in (old, new)
+    )
+    differing = before ^ after
+    return differing | {f"{PurePosixPath(path).parent}/" for path in differing}
 
 
 def _graphs(old: Bundle, new: Bundle) -> tuple[Graph, Graph]:
@@ -76,7 +93,10 @@ class _Pair:
     No task walks a graph by itself. Facts, and the code at which the graphs can part, have one bit each, and one pass
     collects the bits below every node. Two sets of nodes lead to the same code if they have the same bits of code."""
 
-    def __init__(self, old: Graph, new: Graph, sources: list[str], data: list[str]) -> None:
+    def __init__(
+        self, old: Graph, new: Graph, sources: list[str], data: list[str], *, counts_unused: bool = True
+    ) -> None:
+        self._counts_unused = counts_unused
         self._graphs, self._sources, self._data = (old, new), sources, data
         self._orders = reordered(old, new) if sources else {}
         moved = {node for orders in self._orders.values() for node in chain(*orders)}
@@ -191,7 +211,7 @@ class _Pair:
     def _find_within(self, reach: Reach, skipped: _Skipped) -> str:
         if data := [path for path in self._data if Kind.IMAGE not in skipped or not _OF_IMAGES.search(path)]:
             return _files_changed(data)
-        if self.unused:
+        if self._counts_unused and self.unused:
             return f"{_listed(self.unused)} changed, which no task imports"
         changed: list[str] = []
         match reach:

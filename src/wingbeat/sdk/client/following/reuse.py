@@ -68,7 +68,7 @@ def fetch_plan(post: Callable[[str, Any], Any], request: Any) -> Plan:
 
 def plan_lines(plan: Plan) -> Iterator[str]:
     yield style(safe(f"Plan for recovering {plan['source']}:"), bold=True)
-    yield safe(f"  Reuse {_names(plan['reusable']) or 'nothing'}")
+    yield safe(f"  Reuse {_names([each for each in plan['reusable'] if not each['reason']]) or 'nothing'}")
     groups: dict[tuple[str, str], list[CallsToRun]] = {}
     later: dict[str, list[CallsToRun]] = {}
     for each in plan["run"]:
@@ -84,6 +84,8 @@ def plan_lines(plan: Plan) -> Iterator[str]:
         yield f"  Run others for {len(groups) - SHOWN} more reasons; list them with --dry-run --json"
     for name, group in list(later.items())[:SHOWN]:
         yield safe(f"  Run only if `{name}` does: {_names(group)}")
+    if uncertain := [each for each in plan["reusable"] if each["reason"]]:
+        yield safe(f"  Run only if their inputs change: {_names(uncertain)}")
     yield from (safe(f"  Note: {note}") for note in plan["notes"])
     yield from (safe(f"  Warning: {warning}") for warning in plan["warnings"])
 
