@@ -88,6 +88,8 @@ def test_a_first_app_is_its_owners(tmp_path, machine):
             30,
             "the key",
         )
+        server.wingbeat("apps", "keys", "add", "phone", "--app", "notes")
+        assert "for default/development/notes" in server.wingbeat("apps", "keys", "remove", "phone").out
         assert server.go("notes", "fetch")["outputs"] == [200]
         if machine == "sandboxes":
             server.flyte("create", "project", "--id", "shop", "--name", "shop")

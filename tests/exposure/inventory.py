@@ -11,8 +11,25 @@ import psutil
 
 OTHER_ADDRESS = "192.0.2.1"
 """The machine's address on its network."""
+NETWORK = f"""
+ip link add outside type veth peer name eth0 netns $0 && ip address add {OTHER_ADDRESS}/24 dev outside noprefixroute
+ip link set outside up && ip route add 192.0.2.0/24 dev outside table 7 && ip rule add table 7
+nsenter --net=/proc/$0/ns/net sh -c 'ip address add 192.0.2.2/24 dev eth0 && ip link set eth0 up'
+"""
 SCRATCH = ("/tmp", "/var/tmp", "/dev/shm")
 CHECKOUT = Path(__file__).parents[2]
+
+
+@contextlib.contextmanager
+def another_machine():
+    """The words that run a command on a machine of the same network. Nothing else is reachable from either."""
+    with subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec sleep 1d"], stdout=subprocess.PIPE) as holder:
+        try:
+            holder.stdout.readline()
+            subprocess.run(["sh", "-ec", NETWORK, str(holder.pid)], check=True)
+            yield "nsenter", f"--net=/proc/{holder.pid}/ns/net"
+        finally:
+            holder.kill()
 
 
 def processes():

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -76,9 +77,10 @@ class Installation(Server):
     def log_of(self, run):
         return "".join(path.read_text() for path in self.data.glob(f"logs/**/{run}/**/*.log"))
 
-    def tried_by(self, *user):
+    def tried_by(self, *user, more=()):
         command = [*user, "/usr/bin/python3", "-c", (PROGRAMS / "trying.py").read_text()]
-        return json.loads(subprocess.check_output(command, input=self.targets, text=True, cwd="/"))
+        (targets := json.loads(self.targets))["listeners"] += more
+        return json.loads(subprocess.check_output(command, input=json.dumps(targets), text=True, cwd="/"))
 
     def tried_by_neighbour(self):
         (targets := self.home / "targets.json").write_text(self.targets)
@@ -99,10 +101,15 @@ class Installation(Server):
         return [request for request, code in zip(self.requests, tried["statuses"], strict=True) if 200 <= code < 300]
 
 
-@pytest.fixture(scope="module", params=SETUPS)
-def installation(request, tmp_path_factory, starts_processes):
+@pytest.fixture(scope="session")
+def another_machine():
     assert os.environ.get("CONTAINED"), "these tests need namespaces of their own: use `.ci/run exposure`"
-    subprocess.run(["ip", "address", "replace", f"{inventory.OTHER_ADDRESS}/32", "dev", "lo"], check=True)
+    with inventory.another_machine() as prefix:
+        yield prefix
+
+
+@pytest.fixture(scope="module", params=SETUPS)
+def installation(request, tmp_path_factory, starts_processes, another_machine):
     with contextlib.ExitStack() as stack:
         stack.callback(os.umask, os.umask(0o022))
         stack.enter_context(pytest.MonkeyPatch.context()).setenv("FRESH_COMMANDS", "1")
@@ -144,6 +151,14 @@ def test_another_user_reaches_only_the_documented_ports_and_gets_nothing_there(i
     console = [each for each in installation.served(tried) if each[1:] == (installation.port, "/")]
     assert installation.served(tried) == ([] if installation.setup == "plain" else console)  # Its login page.
     assert tried["listeners"], "not even the ingress answers"
+
+
+def test_another_machine_reaches_no_port_of_a_server_on_loopback(installation, another_machine):
+    with socket.create_server(("", 0)) as control:
+        address = [inventory.OTHER_ADDRESS, control.getsockname()[1]]
+        tried = installation.tried_by(*another_machine, more=[address])
+    assert tried["listeners"][-1:] == [address]
+    assert_none(f"{each} {installation.listeners[tuple(each)][:150]}" for each in tried["listeners"][:-1])
 
 
 def test_another_user_can_use_no_file(installation):

@@ -443,7 +443,7 @@ OBSERVED_PATTERNS = {
 async def scan$n(x: int) -> int:
     import duckdb
 
-    return x + $k + duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/incoming/table.csv'").fetchone()[0]
+    return x + $k + duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/incoming/table.csv'").fetchall()[0][0]
 """,
         "x = await scan$n(x)",
         ("edit", "outside file"),
@@ -454,7 +454,7 @@ async def scan$n(x: int) -> int:
 async def scan$n() -> int:
     import duckdb
 
-    return duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/incoming/part*.csv'").fetchone()[0]
+    return duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/incoming/part*.csv'").fetchall()[0][0]
 """,
         "x += await scan$n()",
         ("outside file",),
@@ -473,7 +473,7 @@ async def query$n() -> int:
     import duckdb
 
     with duckdb.connect(f"{OUTSIDE}/warehouse$n") as connection:
-        return connection.sql("SELECT n FROM rows").fetchone()[0]
+        return connection.sql("SELECT n FROM rows").fetchall()[0][0]
 """,
         "await load$n(x)\nx = await query$n()",
         pure=False,
@@ -520,7 +520,7 @@ async def tidy$n() -> None:
 async def bundled$n(x: int) -> int:
     import duckdb
 
-    return x + $k + duckdb.sql(f"SELECT sum(n) FROM '{pathlib.Path(__file__).parent}/rates.csv'").fetchone()[0]
+    return x + $k + duckdb.sql(f"SELECT sum(n) FROM '{pathlib.Path(__file__).parent}/rates.csv'").fetchall()[0][0]
 """,
         "x = await bundled$n(x)",
         ("edit", "bundled file"),

@@ -367,8 +367,13 @@ def add(server: Server, name: str, app: str) -> None:
 @for_app
 @_on_server
 def remove(server: Server, name: str, app: str) -> None:
-    """Revoke an API key."""
+    """Revoke an API key. --app is needed only if several keys have that name."""
     server.announce()
+    scopes = [] if app else [key for key in server.ask("keys") if key["name"] == name]
+    if scopes and all(key["app"] for key in scopes):
+        app, *others = ("/".join((key["project"], key["domain"], key["app"])) for key in scopes)
+        if others:
+            raise click.UsageError(f"{', '.join((app, *others))} each have a key {name}; choose one with --app")
     server.ask("remove-key", key=name, **(server.identity(app) if app else {}))
     echo(f"Revoked the API key {name} for {_scope(server, app)}.")
 

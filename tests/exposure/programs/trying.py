@@ -9,7 +9,8 @@ import socket
 import stat
 import sys
 
-SECONDS = 3
+SECONDS = 20
+"""For a busy program to get to a connection, which its guard then refuses."""
 
 
 def is_open(address):

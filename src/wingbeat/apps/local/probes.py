@@ -43,7 +43,10 @@ async def _connect(host: str, port: int) -> str:
         _, writer = await asyncio.wait_for(asyncio.open_connection(host, port), PROBE_SECONDS)
     except OSError as error:
         return NO_RESPONSE if isinstance(error, TimeoutError) else SILENT
-    writer.close()
+    with contextlib.suppress(OSError):
+        writer.write_eof()
+    # The port guard cannot tell whose a closed socket is, and the app would log its reset.
+    asyncio.get_running_loop().call_later(LINGER_SECONDS, writer.close)
     return ""
 
 

@@ -53,7 +53,7 @@ class Redirect:
         self._new_socket = new_socket
         self._guard = port_guard.PortGuard(descriptor, other_calls=self._reply) if guarded else None
         self.descriptor = self._guard.descriptor if self._guard else descriptor
-        self.ports = ports
+        self.ports = _with_targets(ports)
         self.bound = False
         """It has taken a declared port."""
         self.listens = False
@@ -127,6 +127,12 @@ class Redirect:
             os.close(self.descriptor)
 
 
+def _with_targets(ports: dict[int, int]) -> dict[int, int]:
+    """A program can learn the port that it was given, and bind that. getaddrinfo does: it connects to the address that
+    it will return, which is rewritten in place."""
+    return {given: given for given in ports.values()} | ports
+
+
 def _is_own(host: bytes) -> bool:
     """Does a connection to this address end on this computer, as far as the address tells?"""
     if len(host) == 16 and host.startswith(b"\0" * 10 + b"\xff\xff"):
@@ -156,7 +162,7 @@ def _only_version_6(process: int, descriptor: int) -> bool:
 
 def within_python(ports: dict[int, int]) -> None:
     """Where the kernel does not help: the same for this process alone, and for the sockets that Python makes."""
-    kinds = (socket.AF_INET, socket.AF_INET6)
+    kinds, ports = (socket.AF_INET, socket.AF_INET6), _with_targets(ports)
 
     def moved(method: str, binds: bool) -> None:
         original = getattr(socket.socket, method)
