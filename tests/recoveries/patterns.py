@@ -443,7 +443,7 @@ OBSERVED_PATTERNS = {
 async def scan$n(x: int) -> int:
     import duckdb
 
-    return x + $k + duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/incoming/table.csv'").fetchall()[0][0]
+    return x + $k + duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/sources/table.csv'").fetchall()[0][0]
 """,
         "x = await scan$n(x)",
         ("edit", "outside file"),
@@ -454,7 +454,7 @@ async def scan$n(x: int) -> int:
 async def scan$n() -> int:
     import duckdb
 
-    return duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/incoming/part*.csv'").fetchall()[0][0]
+    return duckdb.sql(f"SELECT sum(n) FROM '{OUTSIDE}/sources/part*.csv'").fetchall()[0][0]
 """,
         "x += await scan$n()",
         ("outside file",),
@@ -482,7 +482,7 @@ async def query$n() -> int:
         """
 @env.task
 async def convert$n(x: int) -> None:
-    total = pyarrow.csv.read_csv(f"{OUTSIDE}/incoming/table.csv")["n"][0].as_py() + x + $k
+    total = pyarrow.csv.read_csv(f"{OUTSIDE}/sources/table.csv")["n"][0].as_py() + x + $k
     pyarrow.parquet.write_table(pyarrow.table({"n": [total]}), f"{OUTSIDE}/draft$n")
     os.replace(f"{OUTSIDE}/draft$n", f"{OUTSIDE}/rows$n.parquet")
 
@@ -529,7 +529,7 @@ async def bundled$n(x: int) -> int:
         """
 def execute$n(sql):
     table = f'"{OUTSIDE[-24:]}$n"'
-    with psycopg.connect(pathlib.Path(OUTSIDE, "incoming/database").read_text(), autocommit=True) as connection:
+    with psycopg.connect(pathlib.Path(OUTSIDE, "sources/database").read_text(), autocommit=True) as connection:
         connection.execute(f"CREATE TABLE IF NOT EXISTS {table} (id int PRIMARY KEY, n bigint)")
         return connection.execute(sql.format(table)).fetchone()[0]
 

@@ -20,7 +20,7 @@ class Trial:
         self._tested = Site(servers.tested, self._program, folder / "tested", caches=True)
         self._reference = Site(servers.reference, self._program, folder / "fresh", caches=False)
         for site in (self._tested, self._reference):
-            site.write_incoming("database", servers.database)
+            site.write_source("database", servers.database)
 
     def play(self):
         """Counts what happened. Raises AssertionError for any difference."""
@@ -75,7 +75,7 @@ class Site:
         self.server, self._program, self._caches = server, program, caches
         self._runs, self._domains_with_secret, self._has_lost_files = 0, set(), False
         self._project, self._outside, self._library = (folder / name for name in ("project", "outside", "library"))
-        for each in (self._project, self._outside / "incoming", self._library):
+        for each in (self._project, self._outside / "incoming", self._outside / "sources", self._library):
             each.mkdir(parents=True)
 
     def apply(self, kind, version):
@@ -98,14 +98,14 @@ class Site:
         elif kind == "replaced file":
             (self._outside / "incoming" / "rows").write_text(str(1000 * version))  # The size stays.
         elif kind == "outside file":
-            self.write_incoming("table.csv", f"n\n{version}\n")
-            self.write_incoming(f"part{version}.csv", "n\n5\n")
+            self.write_source("table.csv", f"n\n{version}\n")
+            self.write_source(f"part{version}.csv", "n\n5\n")
         elif kind == "bundled file":
             (self._project / "rates.csv").write_text(f"n\n{version}\n")
 
-    def write_incoming(self, name, text):
+    def write_source(self, name, text):
         if self._program.observed:
-            (self._outside / "incoming" / name).write_text(text)
+            (self._outside / "sources" / name).write_text(text)
 
     def lose_files(self):
         folders = list((self.server.data / "storage" / "raw").rglob(f"seed{self._program.seed}-*"))
