@@ -78,3 +78,15 @@ def test_nothing_is_imported_ahead_of_a_statement_of_the_users(main, source, exp
     main.with_name("own_helper.py").write_text("import numpy\nnumpy.seterr(all='raise')\n")
     main.write_text(source)
     assert leading_imports(main) == expected
+
+
+def test_judging_many_changes_checks_each_file_a_fixed_number_of_times(main, tmp_path, monkeypatch):
+    modules = [tmp_path / f"module_{number}.py" for number in range(200)]
+    watched = WatchedFiles(main)
+    watched.bundled({path: version_of(path) for path in (main, *modules)})
+    for path in modules:
+        path.write_text("# formatted\n")
+    checked = []
+    monkeypatch.setattr(files, "version_of", lambda path, known: checked.append(path) or version_of(path, known))
+    assert watched.possible_outputs() == modules
+    assert len(checked) <= 3 * len(modules)

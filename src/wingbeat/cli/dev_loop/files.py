@@ -24,6 +24,8 @@ CLOCK_SECONDS = 2.0
 """The coarsest timestamps of file systems."""
 POLL_SECONDS = 1.0
 """For what sends no notification, such as a save on another host of a network file system."""
+POLLED_FILES = 500
+"""With more files than this, polls are rarer in proportion, so that an idle loop costs the same in any project."""
 QUIET_MS = 20
 """The writes of one save are closer together than this."""
 
@@ -93,9 +95,11 @@ class WatchedFiles:
                 if path.stat().st_ctime > self._began:
                     self._used[path] = FileVersion("from before the round")
 
-    def may_be_output(self, path: Path) -> bool:
-        """Whether a change during the last round may be the work of a task, or concerns none."""
-        return not ((self.knows_inputs and path in self._inputs) or self.is_code(path))
+    def possible_outputs(self) -> list[Path]:
+        """The files whose change during the last round may be the work of a task, or concerns none."""
+        changed = self.changed()
+        edited = {*self.modules_among(changed), *(self._inputs if self.knows_inputs else ())}
+        return [path for path in changed if path not in edited]
 
     def accept(self, paths: Iterable[Path]) -> None:
         """Their present contents no longer count as a change."""
@@ -106,26 +110,28 @@ class WatchedFiles:
 
     def new_modules(self) -> list[Path]:
         """Python files that have appeared since the round began, and that an import in watched code names."""
-        return [path for path in sorted(self._python_files() - self._neighbors) if self.is_code(path)]
+        return self.modules_among(sorted(self._python_files() - self._neighbors))
 
     def end_round(self) -> None:
         """The round may have led to further folders, whose files are not new."""
         known = {path.parent for path in self._neighbors}
         self._neighbors |= {path for path in self._python_files() if path.parent not in known}
 
-    def is_code(self, path: Path) -> bool:
-        """Whether it is a module of the workflow. Any other file could be a task's output."""
-        if path in self._loaded or path.suffix != ".py":
-            return path in self._loaded
-        return (path.parent.name if path.stem == "__init__" else path.stem) in self._imported_names()
+    def modules_among(self, paths: Sequence[Path]) -> list[Path]:
+        """The modules of the workflow. Any other file could be a task's output."""
+        imported = self._imported_names() if paths else set()
+        return [
+            path for path in paths if path in self._loaded or (path.suffix == ".py" and _module_name(path) in imported)
+        ]
 
     def wait(self, descriptors: Sequence[int]) -> None:
-        """Until something happens in a watched folder or a descriptor is readable, for POLL_SECONDS at most.
+        """Until something happens in a watched folder or a descriptor is readable, or until the next poll.
 
         Folders are watched, because many editors replace the file. The watcher's thread ends with the call, because
         this process forks."""
         folders = {each.parent for path in self._used for each in (path, Path(os.path.realpath(path)))}
         folders |= {path for path, version in self._used.items() if version.is_folder}
+        seconds = POLL_SECONDS * max(1.0, len(self._used) / POLLED_FILES)
         try:
             changes = watchfiles.watch(
                 *filter(os.path.isdir, folders),
@@ -133,14 +139,15 @@ class WatchedFiles:
                 debounce=10 * QUIET_MS,
                 step=QUIET_MS,
                 stop_event=_Wakeup(descriptors, self._has_unseen_change),
-                rust_timeout=int(POLL_SECONDS * 1000),
+                rust_timeout=int(seconds * 1000),
                 yield_on_timeout=True,
                 recursive=False,
+                force_polling=False,  # On WSL it would scan whole folders, and the caller polls anyway.
             )
             with contextlib.closing(changes):
                 next(changes, None)
         except (OSError, RuntimeError, UnicodeError):  # For example, the system's limit on watches is reached.
-            select.select(descriptors, [], [], POLL_SECONDS / 4)
+            select.select(descriptors, [], [], seconds / 4)
 
     def _has_unseen_change(self) -> bool:
         seen = self._seen.copy()
@@ -164,6 +171,10 @@ class WatchedFiles:
     def _imported_names(self) -> set[str]:
         modules = (path for path in self._used if path.suffix == ".py")
         return {name for path in modules for name in _names_in_imports(path, self._current(path).digest)}
+
+
+def _module_name(path: Path) -> str:
+    return path.parent.name if path.stem == "__init__" else path.stem
 
 
 def _is_our_output(path: Path) -> bool:

@@ -142,7 +142,7 @@ class DevLoop:
                         echo("Still loading and submitting the code. Saves and keys wait for that; Ctrl-C quits.")
 
     def _announce_next_round(self, process: RoundProcess) -> bool:
-        if self._trigger or (not self._manual and any(map(self._files.is_code, self._files.changed()))):
+        if self._trigger or (not self._manual and self._files.modules_among(self._files.changed())):
             advice = " Press a to abort it." if self._keyboard.is_present else ""
             process.send(f"The next round starts when this run has ended.{advice}")
             return True
@@ -152,7 +152,7 @@ class DevLoop:
         """Until there is a trigger."""
         outputs = []
         if not self._manual:
-            outputs = [path for path in self._files.changed() if self._files.may_be_output(path)]
+            outputs = self._files.possible_outputs()
             self._files.accept(outputs)
             self._trigger = self._trigger or self._find_change(ended)
         if self._trigger:
