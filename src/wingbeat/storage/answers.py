@@ -11,8 +11,10 @@ from typing import NamedTuple
 _STATUS = re.compile(r"status code: ([0-9]{3})\b ?([A-Za-z ]*)")
 _ERROR_CODE = re.compile(r"<Code>(\w+)</Code>")
 _PASSING_STATUSES = (408, 429)
-_PASSING_CODES = ("RequestTimeout", "InternalError", "SlowDown")
-"""S3 sends the first with status 400, and the others also with 200, after it has begun to answer a copy."""
+_NOT_IMPLEMENTED = 501
+_PASSING_CODES = ("RequestTimeout", "Throttling", "IDPCommunicationError", "InternalError", "SlowDown")
+"""S3 sends the first with status 400, and STS the next two when credentials are renewed. S3 sends the last two also
+with 200, after it has begun to answer a copy."""
 _URL = re.compile(r"\w+://\S+")
 _NO_RESPONSE = (
     ("connection refused", re.compile(r"connection ?refused", re.IGNORECASE)),
@@ -33,14 +35,15 @@ class StoreAnswer(NamedTuple):
 
 
 def classify(error: Exception) -> StoreAnswer:
-    """Only timeouts, connection errors and the statuses 408, 429 and 5xx pass."""
+    """Only timeouts, connection errors and the statuses 408, 429 and 5xx other than 501 pass."""
     text = str(error)
     if is_odd_key(error):  # Its text has the key, which may hold any words.
         return StoreAnswer(False, "a key that cannot be listed")
     code = found[1] if (found := _ERROR_CODE.search(text)) else ""
     if found := _STATUS.search(text):
         status = int(found[1])
-        passes = status >= 500 or status in _PASSING_STATUSES or code in _PASSING_CODES
+        is_server_error = status >= 500 and status != _NOT_IMPLEMENTED
+        passes = is_server_error or status in _PASSING_STATUSES or code in _PASSING_CODES
         return StoreAnswer(passes, f"{status} {code or found[2]}".strip())
     if code:
         return StoreAnswer(code in _PASSING_CODES, code)
