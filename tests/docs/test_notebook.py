@@ -23,6 +23,8 @@ nbformat.write(notebook, "done.ipynb")
 notebook.cells = notebook.cells[1:2]
 open("done.html", "w").write(nbconvert.HTMLExporter().from_notebook_node(notebook)[0])
 """
+HALVE = "@env.task\ndef halve(people: int) -> float:\n    return 1 {} people\n"
+EDITED_AFTER_SUBMISSION = [HALVE.format("/") + "old = flyte.run(halve, 0)", HALVE.format("*") + "old.wait()"]
 
 
 def take_picture(html: Path, path: Path) -> None:
@@ -41,6 +43,7 @@ def take_picture(html: Path, path: Path) -> None:
 def test_the_guides_notebook_shows_a_failure_and_recovers_it(tmp_path, unused_tcp_port_factory):
     guide = (ROOT / "docs/tasks/scripts.md").read_text().partition("## A notebook")[2]
     cells = re.findall(r"^```python\n(.*?)^```", guide, re.M | re.S)
+    cells += EDITED_AFTER_SUBMISSION
     uv, python = [sys.executable, "-m", "uv"], tmp_path / "kernel/bin/python"
     packages = ["ipykernel", "nbclient", "nbconvert", str(ROOT / "packages/wingbeat-client")]
     subprocess.run([*uv, "venv", "--python", sys.executable, tmp_path / "kernel"], check=True)
@@ -53,7 +56,8 @@ def test_the_guides_notebook_shows_a_failure_and_recovers_it(tmp_path, unused_tc
         subprocess.run([python, "-c", EXECUTE, json.dumps(cells)], env=reader.env, cwd=reader.cwd, check=True)
     finally:
         run_command(["wingbeat", "stop"], env=reader.env, cwd=reader.home)
-    _, failure, recovery = (cell["outputs"] for cell in json.loads((reader.cwd / "done.ipynb").read_text())["cells"])
+    done = json.loads((reader.cwd / "done.ipynb").read_text())
+    _, failure, recovery, _, edited = (cell["outputs"] for cell in done["cells"])
 
     def text(outputs):
         return re.sub(r"\x1b\[\d+m", "", "".join(line for each in outputs for line in each.get("text", [])))
@@ -62,4 +66,5 @@ def test_the_guides_notebook_shows_a_failure_and_recovers_it(tmp_path, unused_tc
     assert "return sum(amounts) / people" in text(failure) and "ZeroDivisionError" in text(failure)
     assert "Reuse load" in text(recovery) and "loading" not in text(recovery)
     assert recovery[-1]["data"]["text/plain"] == ["10.0"]
+    assert "return 1 / people" in text(edited) and "1 * people" not in text(edited)
     take_picture(reader.cwd / "done.html", Path(os.environ.get("TUTORIAL_PICTURES", tmp_path)) / "notebook.png")

@@ -114,7 +114,7 @@ def _show_progress(source: ScriptRun, view: View, cancelled: threading.Event) ->
 def _ending(run: ScriptRun, outcome: Ending) -> str:
     """Without the outputs, which are the script's to print."""
     for failure in outcome["failures"] if is_notebook() else ():
-        failure["traceback"] = with_source_lines(failure["traceback"])
+        failure["traceback"] = with_source_lines(run.name, failure["traceback"])
     reuse = reuse_lines(run, but=shown_plans.get(run.name))
     paragraphs = [reuse, [ending.headline(run, outcome)], *ending.failures(run, outcome)]
     if not ending.succeeded(outcome):

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from types import CodeType
 
 _FRAME_WITHOUT_SOURCE = re.compile(r'^  File "[^"\n]*", line (\d+), in (\S+)$(?!\n    )', re.MULTILINE)
+_code_of_runs: dict[str, list[CodeType]] = {}
+"""By the name of a run, the notebook's functions when it was submitted."""
 
 
 def is_notebook() -> bool:
@@ -17,14 +19,21 @@ def is_notebook() -> bool:
     return type(sys.stdout).__module__.startswith("ipykernel.")
 
 
-def with_source_lines(traceback: str) -> str:
-    """A pickle has no source, so its frames lack their lines. This adds those that only one function of a cell fits."""
+def remember_code(run: str) -> None:
+    """A cell may be edited and run again before the run fails."""
+    _code_of_runs[run] = list(_code_of_cells())
+
+
+def with_source_lines(run: str, traceback: str) -> str:
+    """A pickle has no source, so its frames lack their lines. This adds those that only one function of a cell fits.
+
+    A run that this kernel has not submitted gets none."""
 
     def completed(frame: re.Match[str]) -> str:
         number, name = int(frame[1]), frame[2]
         files = {
             code.co_filename
-            for code in _code_of_cells()
+            for code in _code_of_runs.get(run, ())
             if code.co_name == name and any(line == number for _, _, line in code.co_lines())
         }
         source = linecache.getline(files.pop(), number).strip() if len(files) == 1 else ""

@@ -16,6 +16,7 @@ from ..recovery_keys import LABEL_RECOVER_FROM
 from ..runtime.deferred import after_import
 from ..text.terminal_text import safe
 from . import requirements
+from .notebooks import is_notebook, remember_code
 
 _RUN = "syncify flyte._run:_Runner.run"
 _NEW_RUNNER = "def flyte._run:_Runner.__init__(force_mode)"
@@ -91,11 +92,14 @@ def _observed(start: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[A
         if runner._mode == "remote":
             runner = _with_declarations(runner, task)
         try:
-            return await start(runner, task, *args, **kwargs)
+            started = await start(runner, task, *args, **kwargs)
         except Exception as error:
             if reason := hidden_reason(error):
                 error.args = (f"the server is unavailable: {reason}",)
             raise
+        if runner._mode == "remote" and is_notebook():
+            remember_code(started.name)
+        return started
 
     return run
 
