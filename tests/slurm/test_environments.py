@@ -56,7 +56,9 @@ def test_a_script_gets_what_sbatch_in_a_login_shell_gives_it(server, cluster):
         different = {name for name, value in by_hand.items() if found.get(name) != value}
         different -= {"PATH", "SHLVL", "OLDPWD"}
         assert [x for x in different if not re.fullmatch(rf"{OF_ONE_JOB}|_ModuleTable\w+|__LMOD_REF\w+", x)] == []
-        assert [name for name in found.keys() - by_hand if re.match("SLURM|CUDA|OMP|_WINGBEAT_S[HC]", name)] == []
+        assert [
+            name for name in found.keys() - by_hand if re.match("SLURM|CUDA|OMP|_WINGBEAT_S(HELL|CRIPT)", name)
+        ] == []
 
 
 def test_a_function_gets_the_programs_of_its_modules_and_the_packages_of_its_image(server):

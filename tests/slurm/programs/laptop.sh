@@ -9,5 +9,6 @@ END
 flyte serve page.py env
 url=$(wingbeat apps show page -o json | python -c 'import json, sys; print(json.load(sys.stdin)["browser_url"])')
 get -o /dev/null -w "app $url %{http_code}\n" -H "Authorization: Bearer $key" "$url"
-get -o /dev/null -w 'login %{redirect_url}\n' -H 'Accept: text/html' "${url%/}/"
+host=$(get -o /dev/null -w '%{redirect_url}' -H 'Accept: text/html' "${url%/}/")
+get -o /dev/null -w 'login %{redirect_url}\n' -H 'Accept: text/html' "$host"
 wingbeat apps stop page
