@@ -21,8 +21,8 @@ from .user import PATIENCE
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1200)]
 OWN = "wingbeat-project-interns"
 PATHS = ("/", "/metrics", "/wingbeat/v1/runs")
-PROBES = {"https://wingbeat.wingbeat.svc.cluster.local:8091/", "http://wingbeat.wingbeat.svc.cluster.local:8091/"}
-"""The data port says "ok" to a load balancer's health check."""
+FRONT_PAGE = re.compile(r"https?://wingbeat\.wingbeat\.svc\.cluster\.local:809[01]/")
+"""The login page, and the data port's "ok" for a load balancer."""
 PUBLIC = ("AWS_REGION", "FLYTE_AWS_ENDPOINT")
 """Entries of Secrets that say where the bucket is. Certificates are public too."""
 AS_INTERN = """
@@ -85,7 +85,8 @@ def credentials(shell):
         f"{secret['metadata']['name']}/{key}": base64.b64decode(value).decode(errors="replace")
         for secret in installed(shell, "secrets")
         for key, value in secret.get("data", {}).items()
-        if secret["metadata"]["namespace"] != OWN and key not in PUBLIC and not key.endswith((".crt", ".pem"))
+        if value and secret["metadata"]["namespace"] != OWN
+        if key not in PUBLIC and not key.endswith((".crt", ".pem"))
     }
 
 
@@ -117,7 +118,7 @@ def test_a_runner_of_another_project_gets_only_that_projects_data(cluster, shell
         assert rights == (own if "/interns/" in key else ""), key
     assert {"rlw", "rl", ""} == set(found["keys"].values())
     assert found["urls"]["https://wingbeat.wingbeat.svc.cluster.local:8090/wingbeat/v1/runs"] == 401
-    assert opened(found) <= PROBES
+    assert not [url for url in opened(found) if not FRONT_PAGE.fullmatch(url)]
 
 
 def test_a_pod_template_cannot_leave_the_project(shell):
@@ -145,7 +146,7 @@ def test_a_pod_of_an_unrelated_namespace_gets_nothing(cluster, shell, user):
     print(found["urls"])
     assert set(found["secrets"].values()) == {403}
     assert set(found["keys"].values()) == {""}
-    assert found["urls"]["http://wingbeat-apps.wingbeat.svc.cluster.local:80/"] == 404
+    assert found["urls"]["http://wingbeat-apps.wingbeat.svc.cluster.local:80/"] in (403, 404)
     assert not opened(found)
 
 

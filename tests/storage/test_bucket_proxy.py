@@ -331,6 +331,7 @@ def test_any_replica_takes_any_request_of_an_upload(replicas: list[Proxy]) -> No
     assert refusal(first.get_object, Key=f"{replicas[0].root}{FOLDER}/{upload['UploadId']}/upload.json").startswith(
         "AccessDenied"
     )
+    assert refusal(first.put_object, Key=f"{replicas[0].root}{FOLDER}/shop/development/x").startswith("AccessDenied")
     with ThreadPoolExecutor() as threads:
         clients = (first, second)
         list(threads.map(lambda x: x.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}), clients))

@@ -6,6 +6,7 @@ import posixpath
 
 import msgspec
 
+from wingbeat.sdk.filesystem.visibility import INCOMING
 from wingbeat.storage.layout import OFFLOADED_INPUTS, UPLOADED, is_within, owner_of
 
 
@@ -36,4 +37,4 @@ def _forms(path: str) -> set[str]:
 
 def _is_written_by_server(path: str) -> bool:
     names = path.split("/")
-    return names[0] in UPLOADED or (names[0] != "raw" and OFFLOADED_INPUTS in names)
+    return names[0] in (*UPLOADED, INCOMING) or (names[0] != "raw" and OFFLOADED_INPUTS in names)
