@@ -92,7 +92,8 @@ def credentials(shell):
 
 def as_intern(shell, pods, targets=None):
     (shell.folder / "given.json").write_text(json.dumps({"pods": pods, "targets": json.dumps(targets)}))
-    printed = shell(f"{kubernetes_operators.environment()}/bin/python -", input=AS_INTERN)  # It has `kubernetes`.
+    python = kubernetes_operators.environment() / "bin/python"  # It has the package `kubernetes`.
+    printed = shell(f"(source wingbeat-intern/activate; {python} -)", input=AS_INTERN)
     return dict(map(json.loads, re.findall(r"^outcome (.*)", printed, re.M)))
 
 
