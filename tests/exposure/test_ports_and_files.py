@@ -98,7 +98,9 @@ class Installation(Server):
         return {each: self.listeners[each] for each in opened if each[1] not in self.documented}
 
     def served(self, tried):
-        return [request for request, code in zip(self.requests, tried["statuses"], strict=True) if 200 <= code < 300]
+        """Without the data port's health check, which says `ok`."""
+        answers = zip(self.requests, tried["statuses"], strict=True)
+        return [request for request, code in answers if 200 <= code < 300 and request[1:] != (self.port + 2, "/")]
 
 
 @pytest.fixture(scope="session")
@@ -175,4 +177,5 @@ def test_another_projects_sandbox_reaches_only_the_documented_ports_and_its_own_
     tried = installation.tried_by_neighbour()
     assert_none(f"{each} {command[:150]}" for each, command in installation.undocumented(tried).items())
     assert [each for each in installation.served(tried) if each[1:] != (installation.port, "/")] == []
+    assert tried["files"].pop(f"{ROOT}/home/.local/share/uv/python", "r") == "r"  # The interpreters that uv installs.
     assert_none(f"{how} {path}" for path, how in tried["files"].items() if not re.search(r"/shop\b", path))

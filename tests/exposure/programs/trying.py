@@ -25,9 +25,20 @@ def is_open(address):
         try:
             return bool(connection.recv(1))
         except TimeoutError:
-            return True
+            return family == socket.AF_UNIX or not is_queued(connection)
         except OSError:
             return False
+
+
+def is_queued(connection):
+    """Whether it still waits in the listener's backlog, as at PySpark's accumulator server, which serves one client."""
+    ports = [f"{address[1]:04X}" for address in (connection.getpeername(), connection.getsockname())]
+    for table in ("tcp", "tcp6"):
+        with open(f"/proc/net/{table}") as lines:
+            for _, local, remote, _, _, _, _, _, _, inode, *_ in map(str.split, lines):
+                if [local[-4:], remote[-4:]] == ports and inode == "0":
+                    return True
+    return False
 
 
 def status(host, port, path):
