@@ -13,7 +13,10 @@ import pytest
 
 from wingbeat.machine.system import port_guard, socket_owners
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="seccomp is Linux's")
+pytestmark = [
+    pytest.mark.skipif(sys.platform != "linux", reason="seccomp is Linux's"),
+    pytest.mark.usefixtures("starts_processes"),
+]
 
 ENTER = """
 import os, socket, sys
