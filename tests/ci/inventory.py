@@ -23,6 +23,7 @@ DRY_RUN = r"""
 PATH=/dev/null
 command_not_found_handle() { :; }
 isolated() { "$@"; }
+contained() { "$@"; }
 unprivileged() { "$@"; }
 pytest() { /usr/bin/env -0 -u PWD -u SHLVL -u _; printf '\1'; printf '%s\0' "$@"; printf '\2'; }
 .venv/bin/pytest() { pytest "$@"; }
