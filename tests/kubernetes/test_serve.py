@@ -111,6 +111,7 @@ async def flyte_command(
                 await asyncio.sleep(0.1)
         if auth:
             add = ["users", "add", "member", "--endpoint", endpoint, "--data-dir", "data", "--folder", "user"]
+            add += ["--role", "runner"]  # One namespace cannot limit a runner to a project.
             run_command(["wingbeat", *add], env=os.environ, cwd=tmp_path).check_returncode()
             (tmp_path / "user" / "config.yaml").replace(tmp_path / "flyte.yaml")
         yield run
