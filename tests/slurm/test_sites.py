@@ -24,7 +24,7 @@ from .test_nodes import context_of, spec_of
 
 GATEWAY = """
 import os, socket, ssl, sys
-from wingbeat.machine.system import kernel
+from wingbeat.machine.system import kernel, port_guard
 from wingbeat.slurm.node import gateway, tunnel
 
 def unshare(kinds, real=kernel.unshare):
@@ -32,6 +32,7 @@ def unshare(kinds, real=kernel.unshare):
     {then}
 
 kernel.unshare, certificate = unshare, sys.stdin.read()
+port_guard.why_not = lambda: "that needs Linux 5.14"
 print(gateway.isolation_problem())
 try:
     gateway.Gateway("127.0.0.1", certificate, port=0, private=True, probe="probe")
