@@ -100,8 +100,9 @@ async def ended(machine: LocalMachine, token: str, seconds: float = 30.0) -> Pro
 
 def a0(folders: Folders, bundle: Path, token: str, task: str, module: str = "tiny_tasks", **env: str) -> LaunchSpec:
     root = bundle.parent
-    out = root / "out" / token
+    out = root / "out" / "actions" / token / "1"  # A task also writes to the folder above its attempt's.
     out.mkdir(parents=True)
+    (root / "out" / token).symlink_to(out)
     argv = f"""a0 --inputs {root}/inputs.pb --outputs-path {out} --version v1 --raw-data-path {root}/raw
         --checkpoint-path {out}/checkpoints --prev-checkpoint "" --run-name r1 --name {token}
         --run-start-time 2026-01-01T00:00:00Z --tgz {bundle} --dest .
