@@ -118,7 +118,7 @@ class MultipartUploads:
 
     def add_part(self, upload_id: str, path: str, number: int, write: Callable[[BinaryIO], None]) -> str:
         """Keep what `write` writes. Returns the part's tag. Raises S3Error."""
-        self._find(upload_id, path)
+        find_upload(self._description, upload_id, path)
         tag = secrets.token_hex(16)
         part = self._folder / upload_id / f"{number}-{tag}"
         try:
@@ -133,7 +133,7 @@ class MultipartUploads:
 
     def complete(self, upload_id: str, path: str, tags: Sequence[tuple[int, str]]) -> Future[str]:
         """Store the parts with these numbers and tags as the object. The result is its ETag. Raises S3Error."""
-        upload = self._find(upload_id, path)
+        upload = find_upload(self._description, upload_id, path)
         with self._lock:
             if upload_id not in self._completing:
                 self._completing[upload_id] = in_thread(lambda: self._complete(upload_id, upload, tags))
@@ -141,7 +141,7 @@ class MultipartUploads:
 
     def abort(self, upload_id: str, path: str) -> None:
         """Raises S3Error."""
-        self._find(upload_id, path)
+        find_upload(self._description, upload_id, path)
         self._discard(upload_id)
 
     def sweep(self, is_live: Callable[[str], bool]) -> None:
@@ -164,12 +164,6 @@ class MultipartUploads:
             return msgspec.json.decode((self._folder / upload_id / DESCRIPTION).read_bytes(), type=Upload)
         except (FileNotFoundError, msgspec.DecodeError):
             return None
-
-    def _find(self, upload_id: str, path: str) -> Upload:
-        upload = self._description(upload_id) if RANDOM_NAME.fullmatch(upload_id) else None
-        if upload is None or upload.path != path:
-            raise no_upload(path)
-        return upload
 
     def _complete(self, upload_id: str, upload: Upload, tags: Sequence[tuple[int, str]]) -> str:
         folder = self._folder / upload_id
@@ -229,6 +223,14 @@ def put_file(store: Any, path: str, file: IO[bytes], **options: Any) -> str:
     """Like `put`, with a bound on the memory of all such calls together."""
     with _FILE_SLOTS:
         return put(store, path, file, max_concurrency=4, **options)
+
+
+def find_upload(describe: Callable[[str], Upload | None], upload_id: str, path: str) -> Upload:
+    """Raises S3Error unless the id is that of an upload to `path`."""
+    upload = describe(upload_id) if RANDOM_NAME.fullmatch(upload_id) else None
+    if upload is None or upload.path != path:
+        raise no_upload(path)
+    return upload
 
 
 def no_upload(path: str) -> S3Error:

@@ -21,14 +21,13 @@ from wingbeat.storage.proxy import reading
 from wingbeat.storage.proxy.multipart import (
     DESCRIPTION,
     MAX_PARTS,
-    RANDOM_NAME,
     REMEMBERED_SECONDS,
     RESULT,
     SMALLEST_CHUNK,
     Upload,
+    find_upload,
     in_thread,
     no_part,
-    no_upload,
     put,
     put_file,
 )
@@ -58,7 +57,7 @@ class StagedUploads:
         return upload_id
 
     def add_part(self, upload_id: str, path: str, number: int, write: Callable[[BinaryIO], None]) -> str:
-        self._find(upload_id, path)
+        find_upload(self._description, upload_id, path)
         tag = secrets.token_hex(16)
         with tempfile.TemporaryFile() as file:
             write(file)
@@ -67,11 +66,11 @@ class StagedUploads:
         return tag
 
     def complete(self, upload_id: str, path: str, tags: Sequence[tuple[int, str]]) -> Future[str]:
-        upload = self._find(upload_id, path)
+        upload = find_upload(self._description, upload_id, path)
         return in_thread(lambda: self._complete(upload_id, upload, tags))
 
     def abort(self, upload_id: str, path: str) -> None:
-        self._find(upload_id, path)
+        find_upload(self._description, upload_id, path)
         self._delete([each["path"] for each in self._objects(upload_id)])
 
     def sweep(self, is_live: Callable[[str], bool]) -> None:
@@ -102,12 +101,6 @@ class StagedUploads:
     def _description(self, upload_id: str) -> Upload | None:
         text = self._read(upload_id, DESCRIPTION)
         return msgspec.json.decode(text, type=Upload) if text else None
-
-    def _find(self, upload_id: str, path: str) -> Upload:
-        upload = self._description(upload_id) if RANDOM_NAME.fullmatch(upload_id) else None
-        if upload is None or upload.path != path:
-            raise no_upload(path)
-        return upload
 
     def _complete(self, upload_id: str, upload: Upload, tags: Sequence[tuple[int, str]]) -> str:
         """Another replica that joins the same parts disturbs this one at most twice: on Azure by its commit, which
