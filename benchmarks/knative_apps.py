@@ -70,7 +70,7 @@ def on_a_node(root: Path, rounds: int) -> dict[str, list[list[float]]]:
     (server.programs / "plain_server.py").write_text(SERVER)
     found: dict[str, list[list[float]]] = {"wake": [[], []], "throughput": [[], []]}
     with serving(server, server.programs), serving_apps(server) as gateway:
-        back_end = Knative(server, gateway)
+        back_end = Knative(server, gateway, 8443)
         apps = [
             App(back_end, name, replicas=(0, 1), idle=6, requires_auth=name == "closed") for name in ("closed", "open")
         ]

@@ -35,7 +35,7 @@ CGROUPS = Path("/sys/fs/cgroup")
 HOST = "10.250.0.1"
 """This computer, as nodes and pods see it: an address of the loopback device."""
 LINK = "wingbeat-node"
-"""With a node's number: the network device between both, and the control group of its pods."""
+"""With a node's number: the network device between both."""
 PAUSE = "wingbeat.test/pause:1"
 """The image of the process that holds a pod's namespaces."""
 START_SECONDS = 120.0
@@ -82,6 +82,8 @@ class Node:
         self.name = f"node{number}"
         self.address = f"10.250.0.{number + 1}"
         self.link = f"{LINK}{number}"
+        # Control groups are the whole computer's, and another network namespace may have a node of this number.
+        self._group = f"{self.link}-{Path('/proc/self/ns/net').stat().st_ino}"
         self._pods = f"10.244.{number - 1}.0/24"
         self._dns = dns
         self._programs = programs
@@ -118,7 +120,7 @@ class Node:
                 [
                     *("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"),
                     *(sys.executable, __file__, "inside", self.folder),
-                    *(self._programs, self._server.kubeconfig, self.name, self.address, self.link),
+                    *(self._programs, self._server.kubeconfig, self.name, self.address, self._group),
                 ],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -200,10 +202,10 @@ class Node:
         self._process.wait()
         self._process = None
         deadline = time.monotonic() + START_SECONDS
-        link = self.link
-        while _remove_groups(link) or _link_exists(link):
+        link, group = self.link, self._group
+        while _remove_groups(group) or _link_exists(link):
             if time.monotonic() > deadline:
-                raise RuntimeError(f"something of the node is still there: ip link show {link}; ls {CGROUPS}/*/{link}")
+                raise RuntimeError(f"something of the node is still there: ip link show {link}; ls {CGROUPS}/*/{group}")
             time.sleep(0.05)
 
     # -- configuration -----------------------------------------------------------------------------------------------
@@ -243,7 +245,7 @@ class Node:
             "authorization": {"mode": "AlwaysAllow"},
             "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
             "cgroupDriver": "cgroupfs",
-            "cgroupRoot": f"/{self.link}",
+            "cgroupRoot": f"/{self._group}",
             "cpuCFSQuota": self._cpu_limits,
             "failSwapOn": False,
             "makeIPTablesUtilChains": False,
@@ -269,10 +271,10 @@ def _link_exists(link: str) -> bool:
     return any(name == link for _, name in socket.if_nameindex())
 
 
-def _remove_groups(link: str) -> list[Path]:
+def _remove_groups(group: str) -> list[Path]:
     """Remove the pods' control groups; returns those in which something is still ending."""
     left = []
-    for top in CGROUPS.glob(f"*/{link}"):
+    for top in CGROUPS.glob(f"*/{group}"):
         for folder, _, _ in os.walk(top, topdown=False):
             try:
                 Path(folder).rmdir()
@@ -303,7 +305,7 @@ def host_address(*, isolated: bool = True) -> Iterator[str]:
 # -- on the node -----------------------------------------------------------------------------------------------------
 
 
-def inside(folder: Path, programs: Path, kubeconfig: Path, name: str, address: str, link: str) -> int:
+def inside(folder: Path, programs: Path, kubeconfig: Path, name: str, address: str, group: str) -> int:
     """The first process of a node: starts the others, and ends when one of them does."""
     _call("mount", "--make-rshared", "/")
     for own, place in (("lib", "/var/lib"), ("log", "/var/log")):
@@ -316,10 +318,10 @@ def inside(folder: Path, programs: Path, kubeconfig: Path, name: str, address: s
         _call("mount", "--bind", str(file), f"/proc/sys/{path}")
     for controller in (line.split() for line in Path("/proc/cgroups").read_text().splitlines()[1:]):
         if (CGROUPS / controller[0]).is_dir():
-            (CGROUPS / controller[0] / link).mkdir(exist_ok=True)
-    (CGROUPS / "systemd" / link).mkdir(exist_ok=True)
+            (CGROUPS / controller[0] / group).mkdir(exist_ok=True)
+    (CGROUPS / "systemd" / group).mkdir(exist_ok=True)
     # As much as that many processes outside get; else all pods together would get as much as one.
-    (CGROUPS / "cpu" / link / "cpu.shares").write_text(str(1024 * CPU_SHARE))
+    (CGROUPS / "cpu" / group / "cpu.shares").write_text(str(1024 * CPU_SHARE))
     print("here", flush=True)
     sys.stdin.readline()
     _call("ip", "link", "set", "lo", "up")

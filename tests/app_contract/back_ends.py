@@ -3,22 +3,18 @@
 import contextlib
 import ctypes
 import json
-import os
 import re
-import shutil
 import socket
 import ssl
 import subprocess
-import tarfile
-import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import httpx
+from kubernetes_node import HOST
 from tests.contract.test_ends import server_is
 from tests.support.waiting import until
-from tool_cache import alone_in, cached
 from websockets.sync.client import connect
 
 VOCABULARY = Path(__file__).with_name("programs") / "vocabulary.txt"
@@ -30,7 +26,6 @@ UNVERIFIED.check_hostname, UNVERIFIED.verify_mode = False, ssl.CERT_NONE
 
 class OneMachine:
     name = "One machine"
-    has_secrets = True
 
     def __init__(self, server):
         self.server = server
@@ -79,9 +74,6 @@ class OneMachine:
         """Its jobs. Slurm lists one until its epilog has ended, which is after the replica."""
         return []
 
-    def update_dns(self):
-        """Make the names of service discovery resolve, where the test cluster has no DNS for them."""
-
     def freeze(self, app):
         app.get("/signal", number=19)
 
@@ -127,38 +119,35 @@ def _enter(namespace):
 
 class Knative(OneMachine):
     name = "Knative"
-    has_secrets = False
-    """Apps get theirs from the webhook, which this cluster does not run."""
 
-    def __init__(self, server, gateway):
-        self._gateway = gateway
+    def __init__(self, server, gateway, port=443):
+        self._gateway = gateway, port
         super().__init__(server)
 
     @property
     def address(self):
-        return self._gateway, 8443
+        return self._gateway
 
     def authority(self, app):
         return f"{app}-default-development.apps.example.com"
 
     def wingbeat(self, *arguments, **options):
-        endpoint = ("--endpoint", self.server.url_for_pods)
+        endpoint = ("--endpoint", self.server.endpoint)
         return self.server.run("wingbeat", *arguments, *endpoint, **{"timeout": PATIENCE} | options)
 
     def _new_key(self):
         return re.search(r"wbk_\S+", self.wingbeat("apps", "keys", "add", "tests").out)[0]
 
     def browser_route(self):
-        return f"{self._gateway}:8443"
+        return "{}:{}".format(*self._gateway)
 
     def own_host(self):
-        return self.server.app_gateway[0]
+        return HOST
 
     def _listed(self, api, kind, app):
         selector = f"serving.knative.dev/service%3D{app.name}-default-development"
-        return json.loads(self.server.api.request("GET", f"{api}/namespaces/flyte/{kind}?labelSelector={selector}"))[
-            "items"
-        ]
+        path = f"{api}/namespaces/{self.server.namespace}/{kind}?labelSelector={selector}"
+        return json.loads(self.server.api.request("GET", path))["items"]
 
     def pods(self, app):
         return self._listed("/api/v1", "pods", app)
@@ -184,18 +173,11 @@ class Knative(OneMachine):
                 users.add(response.json()["headers"].get("x-flyte-user"))
         return users
 
-    def update_dns(self):
-        services = json.loads(self.server.api.request("GET", "/api/v1/services"))["items"]
-        specs = {"{name}.{namespace}.svc.cluster.local".format(**each["metadata"]): each["spec"] for each in services}
-        aliases = {name: spec["externalName"] for name, spec in specs.items() if "externalName" in spec}
-        records = [f"{specs[target]['clusterIP']} {name}\n" for name, target in aliases.items() if target in specs]
-        (self.server.node.folder / "hosts" / "aliases").write_text("".join(records))
-
     @contextlib.contextmanager
     def kept_log(self, app):
         """A pod's log is deleted with it."""
         file = self.server.home / f"{app.name}.log"
-        command = ["wingbeat", "apps", "logs", app.name, "-f", "--endpoint", self.server.url_for_pods]
+        command = ["wingbeat", "apps", "logs", app.name, "-f", "--endpoint", self.server.endpoint]
         with file.open("w") as output, subprocess.Popen(command, env=self.server.env, stdout=output) as follower:
             try:
                 app.until(file.read_text)
@@ -204,28 +186,12 @@ class Knative(OneMachine):
                 follower.terminate()
 
     def image_with(self, package):
-        self.server.node.load(image_archive_with(package))
-        return f"dev.local/{package}:1"
+        from tests.guides.images import layers_with
+        from tests.guides.installed import file_layer
 
-
-def image_archive_with(package):
-    """The node's default image with another package, and `VOCABULARY` in /models. Building it needs an index."""
-    from tests.kubernetes.image import base_image, write_archive
-
-    folder = cached(f"image-with-{package}", Path(base_image.__file__).read_text(), base_image.NAME, VOCABULARY.name)
-    with alone_in(folder):
-        if not (folder / "image.tar").exists():
-            with tempfile.TemporaryDirectory(dir=folder) as work:
-                layer = base_image.files(Path(work), os.environ, package)
-                with tarfile.open(layer, "a") as archive:
-                    archive.add(VOCABULARY, f"models/{VOCABULARY.name}")
-                write_archive(Path(work, "image.tar"), layer, {f"dev.local/{package}:1": {}})
-                shutil.move(Path(work, "image.tar"), folder)
-    return folder / "image.tar"
-
-
-def prepare():
-    image_archive_with("streamlit")
+        models = file_layer(self.server.home / "models.tar", VOCABULARY, "models")
+        self.server.load(name := f"dev.local/{package}:1", [*layers_with(package), models])
+        return name
 
 
 class App:

@@ -75,10 +75,21 @@ def slurm():
 
 @pytest.fixture(scope="session")
 def knative(tmp_path_factory):
+    from tests.guides.installed import installed
+    from tests.guides.knative import KOURIER
+
+    with installed(tmp_path_factory, apps=True) as server:
+        server.programs = PROGRAMS
+        yield Knative(server, KOURIER)
+
+
+@pytest.fixture(scope="session")
+def one_namespace(tmp_path_factory):
+    """`serve` beside a node, with the layout of Flyte's own back end. It excludes `knative`."""
     from tests.conformance.cluster import serving, serving_apps
 
     root = tmp_path_factory.mktemp("apps")
     server = Server(root / "data", root / "home")
     server.programs = PROGRAMS
     with serving(server, tmp_path_factory.mktemp("shared")), serving_apps(server) as gateway:
-        yield Knative(server, gateway)
+        yield Knative(server, gateway, 8443)

@@ -148,7 +148,7 @@ def test_a_client_cannot_claim_another_address(deploy):
 
 def test_a_restart_brings_a_rotated_secret_and_loses_no_request(back_end, deploy):
     back_end.server.flyte("create", "secret", "rotated", "--value", "first value")
-    app = deploy(**{"secret": "rotated"} if back_end.has_secrets else {})
+    app = deploy(secret="rotated")
     before = app.get()
     with app.steady() as answers:
         back_end.server.flyte("delete", "secret", "rotated")
@@ -156,8 +156,7 @@ def test_a_restart_brings_a_rotated_secret_and_loses_no_request(back_end, deploy
         app.command("restart", app.name)
         after = app.until(lambda: (now := app.get())["replica"] != before["replica"] and now)
     assert seen(answers, "failed") == []
-    if back_end.has_secrets:
-        assert (before["secret"], after["secret"]) == ("first value", "second value")
+    assert (before["secret"], after["secret"]) == ("first value", "second value")
 
 
 def test_status_codes_and_a_crash_are_shown_for_their_revision(deploy):

@@ -1,16 +1,15 @@
 """Apps in one namespace, on a node without a NetworkPolicy enforcer. tests/guides/test_protection.py has a namespace
-per project."""
+per project. This file needs a cluster of its own."""
 
 import httpx
 import pytest
 
-from .conftest import on
+pytestmark = [pytest.mark.slow, pytest.mark.node, pytest.mark.timeout(900)]
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.timeout(900),
-    pytest.mark.parametrize("back_end", [on("Knative")], indirect=True),
-]
+
+@pytest.fixture
+def back_end(one_namespace):
+    return one_namespace
 
 
 def test_nobody_inside_names_a_user_and_the_apps_own_port_is_closed(back_end, deploy):

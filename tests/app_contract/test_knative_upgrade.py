@@ -24,7 +24,7 @@ def released(tmp_path, tmp_path_factory):
     server.programs, server.env["PYTHONPATH"] = PROGRAMS, str(tmp_path / "src")
     with serving(server, tmp_path_factory.mktemp("shared")), serving_apps(server) as gateway:
         del server.env["PYTHONPATH"]
-        yield Knative(server, gateway)
+        yield Knative(server, gateway, 8443)
 
 
 def test_running_split_and_stopped_apps_keep_serving_and_become_protected(released):

@@ -31,7 +31,6 @@ def test_colliding_names_are_told_apart_or_refused(back_end, deploy, request):
     flyte("serve", *elsewhere, "unhurried.py", "env", APP=json.dumps({"name": "api"}), timeout=3 * PATIENCE)
     request.addfinalizer(lambda: flyte("delete", "app", "api", *elsewhere, timeout=PATIENCE))
     caller = deploy(program="unhurried")
-    back_end.update_dns()
     assert caller.get(call=caller.name)["app"] == ["default", caller.name]
 
     if back_end.name == Knative.name:  # It finds apps by that name, the others by their path.

@@ -77,7 +77,8 @@ def test_traffic_can_go_to_a_revision_that_was_not_in_use_at_a_stop(deploy):
 @pytest.mark.parametrize("back_end", [on(Knative.name)], indirect=True)
 def test_a_stop_makes_no_pod_and_never_gives_one_a_long_grace_period(back_end, deploy):
     """The kubelet runs Knative's pre-stop hook with the first grace period that it sees."""
-    app, api, pods = deploy(replicas=(2, 2)), back_end.server.api, "/api/v1/namespaces/flyte/pods"
+    app, api = deploy(replicas=(2, 2)), back_end.server.api
+    pods = f"/api/v1/namespaces/{back_end.server.namespace}/pods"
     version = json.loads(api.request("GET", pods))["metadata"]["resourceVersion"]
     stop(app)
     history = api.request("GET", f"{pods}?watch=1&timeoutSeconds=2&resourceVersion={version}")

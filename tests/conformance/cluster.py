@@ -158,7 +158,7 @@ def serving(
         start()
         server.stopped, server.s3 = stopped, s3
         server.api, server.node, server.pods = api, node, partial(_pods, api)
-        server.url_for_pods = endpoint
+        server.endpoint, server.namespace = endpoint, NAMESPACE
         server.app_gateway = address, options["apps-gateway-port"]
         yield server
         server.close()

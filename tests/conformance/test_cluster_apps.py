@@ -130,7 +130,7 @@ http.server.ThreadingHTTPServer(("", 8080), Echo).serve_forever()
 
 
 def call(server, path, **body):
-    response = httpx.post(f"{server.url_for_pods}/{path}", json=body, timeout=60)
+    response = httpx.post(f"{server.endpoint}/{path}", json=body, timeout=60)
     assert response.is_success, response.text
     return response.json()
 

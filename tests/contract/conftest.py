@@ -69,7 +69,7 @@ class BackEnd:
         server = self.server
         if hasattr(server, "api"):
             selector = "wingbeat.dev/environment%3Dshipping" if self.reusable else f"run%3D{run},action%3Da0"
-            pods = "/api/v1/namespaces/flyte/pods"
+            pods = f"/api/v1/namespaces/{server.namespace}/pods"
             for pod in json.loads(server.api.request("GET", f"{pods}?labelSelector={selector}"))["items"]:
                 server.api.request("DELETE", f"{pods}/{pod['metadata']['name']}?gracePeriodSeconds=1")
         elif hasattr(server, "cluster"):
@@ -196,12 +196,23 @@ def apptainer_on_bucket(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def pod(tmp_path_factory):
+    from tests.guides.installed import installed, load_task_images
+
+    with installed(tmp_path_factory, settings=LIMITS | {"pending_pods": 2}) as server:
+        server.programs = Path(__file__).with_name("programs")
+        load_task_images(server)
+        yield with_secret(server)
+
+
+@pytest.fixture(scope="session")
+def one_namespace(tmp_path_factory):
+    """`serve` beside a node, for tests that need its files or an image that runs as root. It excludes `pod`."""
     from tests.conformance.cluster import serving
 
     server = new_server(tmp_path_factory)
     server.shared = tmp_path_factory.mktemp("shared")
-    with serving(server, server.shared, more=[*LIMIT_OPTIONS, "--pending-pods=2"]):
-        yield with_secret(server)
+    with serving(server, server.shared):
+        yield server
 
 
 @pytest.fixture(scope="session")

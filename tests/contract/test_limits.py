@@ -48,7 +48,7 @@ class Site:
 
     def wingbeat(self, *args):
         if self.kind == "pod":
-            return self.server.run("wingbeat", *args, "--endpoint", self.server.url_for_pods)
+            return self.server.run("wingbeat", *args, "--endpoint", self.server.endpoint)
         return self.server.wingbeat(*args)
 
     def started(self):
@@ -70,7 +70,8 @@ class Site:
         if self.kind == "slurm":
             return [job for job in self.server.cluster.jobs("PD") if job["reason"] != "JobHeldUser"]
         if self.kind == "pod":
-            pods = json.loads(self.server.api.request("GET", "/api/v1/namespaces/flyte/pods"))["items"]
+            pods = json.loads(self.server.api.request("GET", f"/api/v1/namespaces/{self.server.namespace}/pods"))
+            pods = pods["items"]
             return [pod["metadata"]["name"] for pod in pods if not pod["spec"].get("nodeName")]
         return []
 

@@ -13,14 +13,15 @@ from .test_ends import FINISHED, on
 from .test_ends import chosen as chosen
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
-NAMESPACE = "/api/v1/namespaces/flyte"
+NAMESPACE = "/api/v1/namespaces/wingbeat-project-default"
+SYSTEM = "/api/v1/namespaces/kube-system"
 GRACE = 20
 SCRATCH = {"name": "scratch", "emptyDir": {"sizeLimit": "1Mi"}}
 
 
 class Pods:
     def __init__(self, server):
-        self.api, self.node = server.api, server.node
+        self.api, self.node, self._restart_node = server.api, server.node, server.restart_node
 
     def get(self, path):
         return json.loads(self.api.request("GET", path))
@@ -78,11 +79,10 @@ class Pods:
                 self.node.command("dd", "if=/dev/zero", f"of={file}", "bs=1M", "count=3")
         with contextlib.ExitStack() as stack:
             if way == "power loss":
-                self.node.stop()
-                self.node.start()
+                self._restart_node()
             elif way == "preemption by the kubelet":
-                self.api.request("POST", f"{NAMESPACE}/pods", self._critical_pod(pods[0]["spec"]))
-                stack.callback(self.api.request, "DELETE", f"{NAMESPACE}/pods/critical?gracePeriodSeconds=0")
+                self.api.request("POST", f"{SYSTEM}/pods", self._critical_pod(pods[0]["spec"]))
+                stack.callback(self.api.request, "DELETE", f"{SYSTEM}/pods/critical?gracePeriodSeconds=0")
             yield
 
     def _critical_pod(self, like):

@@ -9,7 +9,8 @@ pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
 
 
 @pytest.mark.parametrize("layout", ["linked", "wrapper", "no python3"])
-def test_a_task_runs_with_the_hooks_or_with_a_warning(pod, layout, starts_processes):
+def test_in_one_namespace_a_task_runs_with_the_hooks_or_with_a_warning(one_namespace, layout, starts_processes):
+    pod = one_namespace
     (folder := pod.shared / layout.replace(" ", "-")).mkdir()
     program = folder / "a0"
     if layout == "wrapper":

@@ -14,7 +14,7 @@ from tests.support.processes import host_pid
 from tests.support.result import run_name
 from tests.support.waiting import until
 
-from .conftest import SLOW
+from .conftest import NODE, SLOW, BackEnd
 from .test_ends import chosen as chosen
 from .test_ends import gone, on, server_is
 
@@ -34,7 +34,7 @@ def stored(server):
 
 def wingbeat(server, *arguments, **options):
     if hasattr(server, "api"):
-        return server.run("wingbeat", *arguments, "--endpoint", server.url_for_pods, **options)
+        return server.run("wingbeat", *arguments, "--endpoint", server.endpoint, **options)
     return server.wingbeat(*arguments, **options)
 
 
@@ -122,7 +122,7 @@ def test_a_relaunch_waits_for_a_process_that_ignores_sigterm(chosen):
 
     (first,) = launches()
     if hasattr(server, "api"):
-        server.api.request("DELETE", f"/api/v1/namespaces/flyte/pods/{first}?gracePeriodSeconds=15")
+        server.api.request("DELETE", f"/api/v1/namespaces/{server.namespace}/pods/{first}?gracePeriodSeconds=15")
     else:
         server.cluster.shell(f"scancel {first}")
     until(lambda: launches() - {first}, PATIENCE, run.details, interval=0.1)
@@ -175,9 +175,12 @@ def test_a_cache_hit_and_a_recovery_notice_a_deleted_or_truncated_file(chosen):
     assert hit == first and [len(text) for text in set(texts)] == [16] * 3
 
 
-@on("Pod")
-def test_a_pod_that_ends_while_the_databases_disk_is_full_keeps_its_result(chosen, tmp_path):
-    server, records = chosen.server, chosen.server.data / "records"
+@NODE
+def test_in_one_namespace_a_pod_that_ends_while_the_disk_is_full_keeps_its_result(
+    one_namespace, tmp_path, starts_processes
+):
+    server, records = one_namespace, one_namespace.data / "records"
+    chosen = BackEnd("Pod", server, reusable=False)
 
     def move_records(*command):
         with server.stopped():

@@ -46,9 +46,10 @@ unset deleted
 class Cluster:
     """Knative and its other user are on the first node, which stays up. Use it within `unused`."""
 
-    def __init__(self, folder, podman, stack):
+    def __init__(self, folder, podman, stack, *, cpu_limits=True):
         assert not Path("/proc/net/route").read_text().splitlines()[1:], "use `.ci/run cluster`, which isolates it"
         self.folder, self._podman, self._stack = folder, podman, stack
+        self._cpu_limits = cpu_limits
         stack.enter_context(host_address())
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         self._use_cluster_dns()
@@ -87,10 +88,14 @@ class Cluster:
         start_proxy(self.api, self.nodes[1])
         enforce_policies(self.api, self.nodes[1])
 
+    def restart_second_node(self):
+        self.nodes[1].stop()
+        self.nodes[1].start()
+        self._connect_second_node()
+
     def _remove_wingbeat(self):
         if not self.nodes[1].running:
-            self.nodes[1].start()
-            self._connect_second_node()
+            self.restart_second_node()
         self._kubectl(f"kubectl uncordon {' '.join(node.name for node in self.nodes)}")
         self._kubectl(REMOVE)
 
@@ -124,7 +129,8 @@ class Cluster:
         return Shell(checkout, env | self._podman)
 
     def _node(self, number, preloaded):
-        node = Node(self.folder / f"node{number}", self.api.programs, self.api, number=number, dns=DNS, cpu_limits=True)
+        options = {"number": number, "dns": DNS, "cpu_limits": self._cpu_limits}
+        node = Node(self.folder / f"node{number}", self.api.programs, self.api, **options)
         self._stack.enter_context(node)
         node.trust(REGISTRY)
         archive = images.write_images(self.folder / "images.tar", preloaded)
@@ -158,6 +164,13 @@ class Cluster:
             process = subprocess.Popen(command, stdout=log, stderr=log)
         (stack or self._stack).callback(process.wait)
         (stack or self._stack).callback(process.kill)
+
+    def forward_service(self, *ports):
+        """From loopback to Wingbeat's Service, whichever replicas it has."""
+        address = self.get("service wingbeat")["spec"]["clusterIP"]
+        for port in ports:
+            listen = f"TCP-LISTEN:{port},bind=127.0.0.1,fork,nodelay,reuseaddr"
+            self._daemon("socat", listen, f"TCP:{address}:{port},nodelay,connect-timeout=5")
 
     def provide_minio_client(self):
         s3 = self.s3

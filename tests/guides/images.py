@@ -37,6 +37,7 @@ SDK_VARIABLES = (
     "UV_COMPILE_BYTECODE=1",
     "UV_LINK_MODE=copy",
 )
+SDK_CONFIGURATION = {"Env": [*SDK_VARIABLES, "DO_NOT_TRACK=1"], "User": "flyte", "WorkingDir": "/home/flyte"}
 
 
 def _entry(archive, name, content=b"", **fields):
@@ -48,8 +49,8 @@ def _entry(archive, name, content=b"", **fields):
     return name
 
 
-def _environment():
-    """A folder with two layers: `sdk.tar` has /opt/venv with flyte, and `apps.tar` what `APP_PACKAGES` add to it."""
+def _environment(more=APP_PACKAGES):
+    """A folder with two layers: `sdk.tar` has /opt/venv with flyte, and `apps.tar` what `more` packages add to it."""
     lock, sdk = ROOT / "requirements.lock", f"flyte=={base_image.SDK}"
 
     def make(folder):
@@ -62,7 +63,7 @@ def _environment():
         config.write_text(re.sub("(?m)^home = .*", f"home = {official_python.PREFIX}/bin", config.read_text()))
         (layers := folder / "layers").mkdir()
         files = set()
-        for name, packages in (("sdk", [sdk]), ("apps", [sdk, *APP_PACKAGES])):
+        for name, packages in (("sdk", [sdk]), ("apps", [sdk, *more])):
             options = ["-q", "--link-mode=copy", "--python", interpreter, "--prefix", venv, "-c", lock]
             subprocess.run([uv, "pip", "install", *options, *packages], check=True)
             for script in (venv / "bin").iterdir():
@@ -73,13 +74,18 @@ def _environment():
             files = {path for path in root.rglob("*") if not path.is_dir()}
         return layers
 
-    return made("environment", (lock.read_text(), sdk, official_python.PREFIX, *APP_PACKAGES), make)
+    return made("environment", (lock.read_text(), sdk, official_python.PREFIX, *more), make)
 
 
 def python_layers():
     """The layers of the SDK's default image."""
     root = official_python.debian(SDK_DEBIAN, setup=SDK_USER) / "root.tar"
     return [root, official_python.python(base_image.PYTHON), _environment() / "sdk.tar"]
+
+
+def layers_with(*packages):
+    """Those of the SDK's default image with further packages."""
+    return [*python_layers(), _environment(packages) / "apps.tar"]
 
 
 def write_images(target, images):
@@ -107,10 +113,9 @@ def write_images(target, images):
 def task_images():
     """The SDK's default image, the image for apps, and the pods' sandbox."""
     layers = python_layers()
-    sdk = {"Env": [*SDK_VARIABLES, "DO_NOT_TRACK=1"], "User": "flyte", "WorkingDir": "/home/flyte"}
     return {
-        base_image.NAME: (layers, sdk),
-        APP_IMAGE: ([*layers, _environment() / "apps.tar"], sdk),
+        base_image.NAME: (layers, SDK_CONFIGURATION),
+        APP_IMAGE: (layers_with(*APP_PACKAGES), SDK_CONFIGURATION),
         PAUSE: (layers, {"Env": [f"PATH={official_python.PATH}"], "Cmd": ["sleep", "infinity"]}),
     }
 
