@@ -24,7 +24,7 @@ def test_in_one_namespace_a_task_runs_with_the_hooks_or_with_a_warning(one_names
     done = pod.go("layouts", "main", timeout=400, CONTRACT_PATH=f"{folder}:/usr/bin")
 
     started = "/opt/venv/bin/a0" if layout == "wrapper" else str(program)
-    expected = {"hooks": str(layout == "linked"), "process": "1", "prefix": "/opt/venv", "program": started}
+    expected = {"hooks": str(layout == "linked"), "prefix": "/opt/venv", "program": started}
     assert (done["outputs"], done["root"]["attempts"]) == ([expected], 1), done["root"]
     events, log = "\n".join(done["root"]["each"][0]["reasons"]), pod.logs(done["run"])
     assert ["runs without replay" in text for text in (log, events)] == [layout == "wrapper", layout == "no python3"]

@@ -82,7 +82,7 @@ from flyte._internal.runtime import io, taskrunner
 from wingbeat.sdk import task
 from wingbeat.sdk.guards import SdkIncompatible
 from wingbeat.sdk.replay import hooks
-from wingbeat.sdk.runtime.secret_values import SOURCES_VARIABLE
+from wingbeat.sdk.runtime.secret_sources import SOURCES_VARIABLE
 
 {change}
 os.environ.update({{hooks.LAUNCH_VARIABLE: '{{"generation": {generation}}}', SOURCES_VARIABLE: "[]"}})

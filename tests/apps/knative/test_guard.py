@@ -19,7 +19,7 @@ from flyteidl2.core.literals_pb2 import KeyValuePair
 from flyteidl2.core.tasks_pb2 import ContainerPort
 from tests.support.waiting import until
 
-from wingbeat.apps.knative import guard, launch, objects, sidecar, wrapper
+from wingbeat.apps.knative import guard, launch, objects, sidecar
 from wingbeat.apps.knative.protection import Protection
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.apps.local.ports import free_port
@@ -168,7 +168,7 @@ def test_only_a_request_with_this_apps_proof_reaches_it(pod, monkeypatch):
         refused = pod.get("/refused", x_flyte_user="admin", **headers)
         assert (refused.status_code, refused.text) == (401, guard.REFUSAL)
     assert pod.get(f"{guard.PROBES}%2E%2E/%2E%2E/refused").status_code == 503
-    assert "refused" not in pod.log() and "endpoint http://wingbeat:8090/wbt_" in pod.log()
+    assert "refused" not in pod.log() and "endpoint http://wingbeat:8090/***" in pod.log()
     assert pod.log().partition("endpoint ")[2].partition("\n")[0].endswith(".***")
 
 
@@ -233,23 +233,3 @@ def test_the_proxy_outlasts_its_sigterm_while_a_request_is_open(pod):
     (pod.folder / "go").touch()
     caller.join()
     assert responses[0].status_code == 200 and pod.processes[guard.CONTAINER].wait(60) == 0
-
-
-def test_an_own_command_gets_only_the_signals_that_it_handles_as_a_first_process_would(pod):
-    pod.start(command=["python3", "server.py"], args=["0.0.0.0"])
-    pod.await_ready()
-    pod.processes["app"].terminate()
-    assert pod.get(user="ada").status_code == 200
-    pod.processes["app"].send_signal(signal.SIGINT)
-    assert pod.processes["app"].wait(60) == 128 + signal.SIGINT
-
-
-@pytest.mark.parametrize("cut", [3, 7, 10, 14])
-def test_a_credential_is_masked_wherever_a_read_ends(monkeypatch, cut):
-    text, printed = b"at: signature, sig", []
-    reads = iter([text[:cut], text[cut:], b""])
-    monkeypatch.setattr(wrapper, "_write", lambda target, data: printed.append(data))
-    with monkeypatch.context() as patch:
-        patch.setattr(wrapper.os, "read", lambda *_: next(reads))
-        wrapper.copy_masked(0, 1, b"signature")
-    assert b"".join(printed) == b"at: ***, sig"

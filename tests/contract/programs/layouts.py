@@ -14,4 +14,4 @@ env = flyte.TaskEnvironment(
 @env.task
 async def main() -> dict[str, str]:
     hooks = any(name.startswith("_wingbeat.sdk.replay") for name in sys.modules)
-    return {"hooks": str(hooks), "process": str(os.getpid()), "prefix": sys.prefix, "program": sys.argv[0]}
+    return {"hooks": str(hooks), "prefix": sys.prefix, "program": sys.argv[0]}

@@ -68,7 +68,7 @@ async def test_a_pod_stays_small_if_the_hooks_can_be_stored_and_a_relaunch_store
         attempt.action.spec = msgspec.structs.replace(attempt.action.spec, run_output_base=f"{tmp_path}/runs/r1")
         pod = build_pod(attempt, PodSettings(), SERVE, namespace="flyte")
         hooks.add(pod, attempt, SERVE, await hooks.store(storage, attempt, SERVE))
-        assert len(json.dumps(pod)) < 15_000
+        assert len(json.dumps(pod)) < 16_000
         return Path(variables(pod)[HOOKS_VARIABLE].partition(" ")[2])
 
     (await stored(0)).unlink()

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from flyteidl2.core import tasks_pb2
 
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.pod import PodSettings
@@ -38,3 +39,13 @@ def test_a_read_only_root_leaves_a_place_for_the_code(bundle: bool, given: Any, 
 def test_a_task_cannot_have_the_servers_priority() -> None:
     with pytest.raises(PermanentPluginError, match="only for Wingbeat's own pods"):
         build(base={"spec": {"priorityClassName": "wingbeat-server.flyte"}})
+
+
+def test_only_an_administrator_gives_tasks_a_priority_of_kubernetes_itself() -> None:
+    spec = {"priorityClassName": "system-node-critical"}
+    task = tasks_pb2.TaskTemplate(type="python")
+    task.k8s_pod.primary_container_name = "primary"
+    task.k8s_pod.pod_spec.update(spec | {"containers": [{"name": "primary", "image": "python"}]})
+    with pytest.raises(PermanentPluginError, match="system-node-critical is for Kubernetes' own pods"):
+        build(task)
+    assert build(base={"spec": spec})["spec"]["priorityClassName"] == "system-node-critical"

@@ -22,6 +22,7 @@ from wingbeat.plugins.pod import (
     build_pod,
 )
 from wingbeat.plugins.pod.credentials import is_credential
+from wingbeat.plugins.pod.patched import mask_output
 from wingbeat.resources import ActionId, ObjectMeta
 
 _NOBODYS = "shared"
@@ -66,6 +67,9 @@ def build_job(
         """Operators name and own their pods themselves."""
         body = pod(role)
         give_bucket_key(body["spec"], context.id)
+        main = body["spec"]["containers"][0]
+        if not kind.writes_command and any(map(is_credential, main["env"])):
+            mask_output(main, context.template)
         specs.append(body["spec"])
         about = body["metadata"]
         labels = {**about["labels"], LABEL_ACTION: context.action.metadata.uid}

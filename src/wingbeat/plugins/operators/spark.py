@@ -184,4 +184,5 @@ SPARK = Kind(
     judge=judge,
     page=page,
     check_confined=check_confined,
+    writes_command=True,
 )

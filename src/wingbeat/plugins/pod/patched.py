@@ -5,9 +5,13 @@ from __future__ import annotations
 import inspect
 from pathlib import Path
 from types import ModuleType
+from typing import Any
 
+from wingbeat.plugins.common.references import escape
+from wingbeat.plugins.common.secrets import secret_sources
 from wingbeat.plugins.pod.settings import Json
 from wingbeat.sdk.bundle import bundle
+from wingbeat.sdk.runtime import output_masking
 
 
 def run_patched(container: Json, program: str, patch: ModuleType) -> bool:
@@ -17,3 +21,20 @@ def run_patched(container: Json, program: str, patch: ModuleType) -> bool:
         return False
     container[part] = ["python", "-c", *bundle(Path(inspect.getfile(patch))), *container[part]]
     return True
+
+
+def name_secrets(container: Json, template: Any) -> None:
+    """Tell our patches which variables and files hold the secrets of a `core.TaskTemplate`."""
+    sources = secret_sources(template)
+    kept = [each for each in container["env"] if each["name"] not in sources]
+    container["env"] = [*kept, *({"name": name, "value": escape(value)} for name, value in sources.items())]
+
+
+def mask_output(container: Json, template: Any) -> None:
+    """For a container of a job, which gets no hooks. One that does not run the task stays as it is."""
+    part = "command" if container.get("command") else "args"
+    if (container.get(part) or [""])[0] in ("a0", "clustered"):
+        # Ray passes the command to a shell, and quotes only words that have a space.
+        (program,) = bundle(Path(output_masking.__file__))
+        container[part] = ["python", "-ISc", f"{program} ", *container[part]]
+        name_secrets(container, template)

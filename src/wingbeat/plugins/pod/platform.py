@@ -48,6 +48,12 @@ def apply_platform(
         spec["securityContext"] = settings.default_pod_security_context
     place(spec, settings, interruptible=interruptible)
     labels = {**settings.default_labels, **labels}
+    if str(spec.get("priorityClassName") or "").startswith("system-"):
+        raise PermanentPluginError(
+            BAD_SPECIFICATION,
+            f"the PriorityClass {spec['priorityClassName']} is for Kubernetes' own pods, and would let this one evict "
+            "those of every project; name another in the pod template",
+        )
     if pod_template is not None:
         spec = with_template(spec, pod_template.get("spec") or {}, primary)
         labels = {**((pod_template.get("metadata") or {}).get("labels") or {}), **labels}

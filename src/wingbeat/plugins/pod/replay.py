@@ -17,10 +17,10 @@ from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.plugins.attempt.replay import replay_variables, runs_sdk_command
 from wingbeat.plugins.attempt.suspension import may_suspend
 from wingbeat.plugins.common.references import escape
-from wingbeat.plugins.common.secrets import secret_sources
 from wingbeat.plugins.container.requests import data_config
 from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
 from wingbeat.plugins.pod.classify import disruption
+from wingbeat.plugins.pod.patched import name_secrets
 from wingbeat.plugins.pod.pods import ContainerStatus, Pod
 from wingbeat.plugins.pod.settings import Json
 from wingbeat.plugins.pod.targets import PRIMARY
@@ -115,13 +115,14 @@ class ReplayHooks:
         annotations[ANNOTATION_HOOKS] = key
         if not variables:
             annotations[ANNOTATION_VALUES_ONLY] = "true"
+            name_secrets(container, context.template)
             container[part] = [*in_place_of_a0(VALUE_HOOKS), *container[part]]
             return
         loader = PROXIED_LOADER if any(each["name"] == PROXY_VARIABLE for each in container["env"]) else LOADER
         container[part] = [*in_place_of_a0(loader if location else HOOKS), *container[part]]
-        variables = variables | secret_sources(context.template)
+        name_secrets(container, context.template)
         if location:
-            variables[hooks_loader.HOOKS_VARIABLE] = location
+            variables = variables | {hooks_loader.HOOKS_VARIABLE: location}
         container["env"] = [
             *(each for each in container["env"] if each["name"] not in variables),
             *({"name": name, "value": escape(value)} for name, value in variables.items()),

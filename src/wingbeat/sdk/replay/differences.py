@@ -11,7 +11,8 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-from ..runtime.secret_values import masked, read_secrets
+from ..runtime.secret_sources import read_secrets
+from ..runtime.secret_values import masked
 from .contract import DIFFERENCE_KEY, MODE_VARIABLE
 from .journal import in_background, say
 

@@ -30,11 +30,12 @@ from ..runtime.folder_uploads import install as install_uploads
 from ..runtime.local_outputs import install as install_local_outputs
 from ..runtime.masking import FEATURE as MASKING
 from ..runtime.masking import install as install_masking
-from ..runtime.masking import mask_output
+from ..runtime.masking import mask_prints
+from ..runtime.output_masking import install as mask_output
 from ..runtime.queues import FEATURE as QUEUES
 from ..runtime.queues import NEEDS as QUEUE_NEEDS
 from ..runtime.queues import install as install_queues
-from ..runtime.secret_values import SOURCES_VARIABLE
+from ..runtime.secret_sources import SOURCES_VARIABLE
 from ..runtime.termination import FEATURE as TERMINATION
 from ..runtime.termination import install as install_termination
 from ..values.hooks import FEATURE as VALUES
@@ -522,6 +523,7 @@ def enable(options: str = "") -> None:
 
 if __name__ == "__main__":
     mask_output()
+    mask_prints()
     install_bucket_proxy()
     enable()
     del sys.argv[0]

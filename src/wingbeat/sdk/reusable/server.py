@@ -46,7 +46,8 @@ from ..replay.hooks import enable as enable_replay
 from ..replay.hooks import install as install_hooks
 from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
 from ..runtime.imports import IMPORTS
-from ..runtime.masking import mask_output
+from ..runtime.masking import mask_prints
+from ..runtime.output_masking import install as mask_output
 from ..runtime.ports import notice_silence as notice_silence
 from ..runtime.termination import SIGTERM
 from .execution import NEEDS, TaskRunner, follow_attempts, repeat_names, separate_conditions
@@ -311,7 +312,7 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
         if why_not := runpy.run_path(adapter)["install"]():
             print(f"wingbeat: {adapter}: {why_not}", file=sys.stderr)
     if path.isdigit():
-        mask_output()
+        mask_prints()
         install_bucket_proxy()
     install_hooks()
     follow_attempts()
@@ -323,7 +324,7 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
         worker = Worker(path, int(concurrency))
         sys.stdout, sys.stderr = Stream(worker.output, 1), Stream(worker.output, 2)
         if path.isdigit():
-            mask_output()
+            mask_prints()
         return await worker.serve(ready)
 
     # Threads of user code may never end; nothing here waits for them.
@@ -332,5 +333,6 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
 
 
 if __name__ == "__main__":  # in a pod
+    mask_output()
     del sys.path[0]
     main(sys.argv[1:])

@@ -25,7 +25,7 @@ async def _enable(digest: str, uri: str) -> None:
         raise import_module("flyte.errors").RuntimeSystemError("ReplayUnavailable", message) from error
     exec(zlib.decompress(data), {})
     sys.modules["_wingbeat.sdk.replay.hooks"].enable()
-    sys.modules["_wingbeat.sdk.runtime.masking"].mask_output()  # With the secrets, whose rules are too large for a pod.
+    sys.modules["_wingbeat.sdk.runtime.masking"].mask_prints()  # Its rules are too large for a pod.
 
 
 def install() -> None:

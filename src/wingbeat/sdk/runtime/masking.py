@@ -5,15 +5,18 @@ It runs in the task's process, so it knows the values that the task received eve
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import sys
+from collections.abc import Callable
 from typing import Any
 
 from ..needs import installed, unmet
-from .output_masking import install as install_output_masking
 from .secret_forms import forms
-from .secret_values import SOURCES_VARIABLE as SOURCES_VARIABLE
+from .secret_sources import SOURCES_VARIABLE as SOURCES_VARIABLE
+from .secret_sources import read_secrets
 from .secret_values import masked as masked
-from .secret_values import read_secrets
+from .secret_values import without
 
 FEATURE = "secret masking"
 NEEDS = (
@@ -29,9 +32,18 @@ def _mask(error: Any) -> Any:
     return error
 
 
-def mask_output() -> None:
-    """In a pod, where no process of ours is between the task and its log."""
-    install_output_masking(form for value in read_secrets() for form in forms(value))
+def mask_prints() -> None:
+    """In a pod, masks all forms of the secrets in what Python code writes to the present `sys.stdout` and `sys.stderr`.
+    The objects stay the same, because log handlers hold on to them."""
+    if hidden := [form for value in read_secrets() for form in forms(value)]:
+        for stream in (sys.stdout, sys.stderr):
+            with contextlib.suppress(AttributeError):
+                stream.write = functools.partial(_write_masked, stream.write, hidden)  # type: ignore[method-assign]
+
+
+def _write_masked(write: Callable[[str], int], hidden: list[str], text: Any) -> int:
+    write(without(text, hidden) if isinstance(text, str) else text)
+    return len(text)
 
 
 def install() -> str:
