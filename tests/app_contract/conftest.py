@@ -78,7 +78,7 @@ def knative(tmp_path_factory):
     from tests.guides.installed import installed
     from tests.guides.knative import KOURIER
 
-    with installed(tmp_path_factory, apps=True) as server:
+    with installed(tmp_path_factory.mktemp("installed"), apps=True) as server:
         server.programs = PROGRAMS
         yield Knative(server, KOURIER)
 

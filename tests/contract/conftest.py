@@ -198,7 +198,7 @@ def apptainer_on_bucket(tmp_path_factory):
 def pod(tmp_path_factory):
     from tests.guides.installed import installed, load_task_images
 
-    with installed(tmp_path_factory, settings=LIMITS | {"pending_pods": 2}) as server:
+    with installed(tmp_path_factory.mktemp("installed"), settings=LIMITS | {"pending_pods": 2}) as server:
         server.programs = Path(__file__).with_name("programs")
         load_task_images(server)
         yield with_secret(server)

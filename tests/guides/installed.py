@@ -6,13 +6,15 @@ import os
 import signal
 import subprocess
 import tarfile
+from functools import partial
 
 import yaml
+from tests.compatibility.releases import LAST_RELEASE
 from tests.kubernetes.image import PACKAGES, TINY, base_image
 from tests.support.server import Server
 from tests.support.waiting import until
 
-from . import images
+from . import images, last_release
 from .cluster import DEFAULT, Cluster
 from .user import PATIENCE, User
 
@@ -30,12 +32,11 @@ ACTIVATED = ("FLYTE", "WINGBEAT_", "SSL_CERT_FILE")
 class Installed(Server):
     """Two replicas on the first node. Tasks run on the second, and see the folder `shared` where it is here."""
 
-    namespace = DEFAULT
     endpoint = "https://127.0.0.1:8090"
 
-    def __init__(self, cluster, home, shared):
+    def __init__(self, cluster, home, shared, namespace):
         super().__init__(home / "data", home / "client")
-        self.shell, self.shared = cluster.shell, shared
+        self.shell, self.shared, self.namespace = cluster.shell, shared, namespace
         self.api, self.s3, self.nodes = cluster.api, cluster.s3, cluster.nodes
         self.node, self.restart_node = cluster.nodes[1], cluster.restart_second_node
         self.data.mkdir()
@@ -106,9 +107,12 @@ def _objects(shared):
 
 
 @contextlib.contextmanager
-def installed(tmp_path_factory, *, settings=None, apps=False):
-    """Follows the install guide, and with `apps` the first step of the guide for them. `settings` are the server's."""
-    folder, home, shared = map(tmp_path_factory.mktemp, ("cluster", "home", "shared"))
+def installed(root, *, settings=None, apps=False, released=False):
+    """Follows the install guide, and with `apps` the first step of the guide for them. `settings` are the server's.
+    If `released`, the guides are those of the last release."""
+    folder, home, shared = folders = [root / name for name in ("cluster", "home", "shared")]
+    for each in folders:
+        each.mkdir()
     shared.chmod(0o777)
     with contextlib.ExitStack() as stack:
         podman = images.podman(folder / "podman", images.ROOT)
@@ -117,15 +121,20 @@ def installed(tmp_path_factory, *, settings=None, apps=False):
         shell = cluster.shell
         values = VALUES | {"settings": settings or {}, "pods": PODS | ({} if apps else TEMPLATE)}
         (shell.folder / "tests.yaml").write_text(yaml.safe_dump(values))
-        User(cluster).install("--values tests.yaml")
+        if released:
+            last_release.install(cluster, User(cluster))
+            chart = images.released_checkout(LAST_RELEASE) / "deploy/helm/wingbeat"
+            shell(f"helm upgrade wingbeat {chart} -n wingbeat --reuse-values --values tests.yaml")
+        else:
+            User(cluster).install("--values tests.yaml")
         if apps:
-            shell.follow("apps.md", "1. Enable apps")
+            (partial(last_release.follow, cluster) if released else shell.follow)("apps.md", "1. Enable apps")
         else:
             shell(f"kubectl wait --for=create --timeout=2m namespace/{DEFAULT}")
             shell(f"kubectl apply -n {DEFAULT} -f -", input=yaml.safe_dump_all(_objects(shared)))
         shell.stop_jobs()  # A port-forward would end with its pod.
         cluster.forward_service(8090, 8091)
-        server = Installed(cluster, home, shared)
+        server = Installed(cluster, home, shared, "wingbeat" if released else DEFAULT)
         stack.callback(server.close)
         server.wait_until_ready()
         yield server

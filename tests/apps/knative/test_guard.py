@@ -169,7 +169,7 @@ def test_only_a_request_with_this_apps_proof_reaches_it(pod, monkeypatch):
         assert (refused.status_code, refused.text) == (401, guard.REFUSAL)
     assert pod.get(f"{guard.PROBES}%2E%2E/%2E%2E/refused").status_code == 503
     assert "refused" not in pod.log() and "endpoint http://wingbeat:8090/***" in pod.log()
-    assert pod.log().partition("endpoint ")[2].partition("\n")[0].endswith(".***")
+    assert pod.log().partition("endpoint ")[2].partition("\n")[0].endswith("/***")
 
 
 def test_in_one_namespace_a_call_without_a_proof_names_no_user(pod):
