@@ -150,7 +150,8 @@ def file_layer(target, source, folder):
     """As the SDK's `with_source_file` adds it: the file and its folder belong to the image's user."""
 
     def owned(entry):
-        return entry.replace(uid=1000, gid=1000, uname="", gname="")
+        entry.uid, entry.gid, entry.uname, entry.gname = 1000, 1000, "", ""
+        return entry
 
     with tarfile.open(target, "w") as archive:
         archive.add(source.parent, folder, recursive=False, filter=owned)
