@@ -70,14 +70,14 @@ def test_a_move_must_not_escape_a_limit(monkeypatch, tmp_path, cgroup, file, val
         ([], ["bob"], True, True),
     ],
 )
-def test_a_held_session_lasts_unless_logind_kills_it(monkeypatch, tmp_path, excluded, only, everyone, survives):
+def test_a_held_session_lasts_unless_logind_kills_it(monkeypatch, excluded, only, everyone, survives):
     answer = "\n".join(json.dumps({"data": each}) for each in (excluded, only, everyone))
-    monkeypatch.setattr(systemctl, "output", lambda *_: answer)
-    monkeypatch.setattr(systemd, "_LINGERING_USERS", tmp_path)
+    linger = {("loginctl", "show-user", "1000", "-p", "Linger", "--value"): "no"}
+    monkeypatch.setattr(systemctl, "output", lambda *command: linger.get(command, answer))
     monkeypatch.setattr(pwd, "getpwuid", lambda _: pwd.struct_passwd(("ada", "", 1000, 1000, "", "", "")))
     assert systemd.survives_logout(1000, holds_session=True) is survives
     assert not systemd.survives_logout(1000, holds_session=False)
-    (tmp_path / "ada").touch()
+    linger = dict.fromkeys(linger, "yes")
     assert systemd.survives_logout(1000, holds_session=False)
 
 

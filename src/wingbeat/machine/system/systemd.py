@@ -25,7 +25,6 @@ from wingbeat.machine.system.cgroups import read
 
 MOUNT = Path("/sys/fs/cgroup")
 _BOOTED = Path("/run/systemd/system")
-_LINGERING_USERS = Path("/var/lib/systemd/linger")
 _MANAGER = ("org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager")
 _LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
 _SLICE = "app.slice"
@@ -203,12 +202,12 @@ def stops_after_oom_kill(unit: Unit) -> bool:
 
 def survives_logout(user: int, *, holds_session: bool) -> bool:
     """For a unit of that user's manager. `holds_session` is whether a process stays in a login session for it."""
+    if systemctl.output("loginctl", "show-user", str(user), "-p", "Linger", "--value") == "yes":
+        return True
     try:
         name = pwd.getpwuid(user).pw_name
     except KeyError:
         name = str(user)
-    if (_LINGERING_USERS / name).exists():
-        return True
     return holds_session and not _logout_kills(name)
 
 
