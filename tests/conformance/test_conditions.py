@@ -7,6 +7,7 @@ import urllib.request
 
 import pytest
 from tests.conformance.browsing import opener
+from tests.support.result import run_name
 
 PAUSED = "PAUSED"
 
@@ -24,7 +25,7 @@ def test_a_condition_that_is_signalled_by_the_command_gives_its_value_to_the_tas
     assert "ask-int" in listed.flat
     refused = server.flyte("signal", "condition", run, action, "not-a-number", check=False)
     assert refused.code != 0
-    said = server.flyte("signal", "condition", run, action, "42")
+    said = server.flyte("signal", "condition", run, "ask-int", "42")
     assert "a int, please" in said.flat and "has been signaled" in said.flat
     seen = server.finish(run)
     assert seen["outputs"] == ["int=42"]
@@ -95,3 +96,31 @@ def test_a_webhook_is_told_where_to_answer_and_answers(server, request):
         site.shutdown()
     assert seen["outputs"] == ["approved"]
     assert [body["n"] for body in told] == [1]
+
+
+TWICE = """
+import flyte
+
+env = flyte.TaskEnvironment("asks_twice")
+
+
+@env.task
+async def ask(batch: int) -> bool:
+    return await (await flyte.new_condition.aio("approve", prompt=f"{batch}?", data_type=bool)).wait.aio()
+
+
+@env.task
+async def main() -> list[bool]:
+    return [await ask(1), await ask(2)]
+"""
+
+
+def test_a_repeated_signal_by_name_does_not_answer_the_next_condition(server, tmp_path):
+    (tmp_path / "twice.py").write_text(TWICE)
+    run = run_name(server.flyte("run", "twice.py", "main", cwd=tmp_path))
+    first = paused_condition(server, run)
+    server.flyte("signal", "condition", run, "approve", "true")
+    second = server.until(run, lambda seen: {a["id"] for a in seen if a["phase"] == PAUSED} - {first}).pop()
+    assert "several conditions" in server.flyte("signal", "condition", run, "approve", "true", check=False).flat
+    server.flyte("signal", "condition", run, second, "false")
+    assert server.finish(run)["outputs"] == [[True, False]]

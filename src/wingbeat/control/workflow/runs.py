@@ -57,6 +57,7 @@ from wingbeat.resources import (
     normalize_org,
 )
 from wingbeat.sdk.client.protocol import SERVER_HEADER
+from wingbeat.sdk.text import advice
 
 RUN_ORDER = (Order("created_at", True),)
 ACTION_ORDER = (Order("created_at", False),)
@@ -131,7 +132,11 @@ class RunApi(RunService):  # type: ignore[misc]
         return GetRunDetailsResponse(details=await self._watches.run_details_of(record))
 
     async def get_action_details(self, request: Any, ctx: Any) -> Any:
-        record = await self._get(wire.action_id(request.action_id))
+        id = wire.action_id(request.action_id)
+        try:
+            record = await self._records.get(id)
+        except RecordNotFound:
+            record = await self._condition_named(id)
         ctx.response_headers()[SERVER_HEADER] = "1"
         return GetActionDetailsResponse(details=await self._watches.details_of(record))
 
@@ -277,6 +282,24 @@ class RunApi(RunService):  # type: ignore[misc]
             return await self._records.get(id)
         except RecordNotFound:
             raise missing_action(id) from None
+
+    async def _condition_named(self, id: ActionId) -> ActionRecord:
+        """For `flyte signal condition RUN NAME`. Those that have ended count too: a repeated signal must not answer
+        the next condition of that name."""
+        filters = (
+            Filter("action_type", FilterFunction.EQUAL, (int(ActionType.CONDITION),)),
+            Filter("function_name", FilterFunction.EQUAL, (id.action,)),
+        )
+        query = RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, filters=filters, limit=2)
+        found = await self._records.list(query)
+        if len(found) > 1:
+            raise InvalidRequest(
+                f"run {id.run!r} has several conditions named {id.action!r}. Name one by its action; "
+                f"{advice.LIST_ACTIONS(id, run=id.run)}"
+            )
+        if not found:
+            raise missing_action(id)
+        return found[0]
 
     async def _root(self, run: RunId) -> ActionRecord:
         try:
