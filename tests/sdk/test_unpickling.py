@@ -4,6 +4,7 @@ import gzip
 import pickle
 import platform
 import sys
+import traceback
 from importlib.metadata import version
 
 import pytest
@@ -97,6 +98,7 @@ def test_a_missing_package_may_be_the_users_own_module(load):
         load(b"cabsent.frames\nFrame\n.")
     assert type(caught.value).__name__ == "ModuleNotFoundError"
     assert "cloudpickle.register_pickle_by_value(absent)" in str(caught.value)
+    assert "".join(traceback.format_exception(caught.value)).count("Traceback") == 1
 
 
 @pytest.mark.usefixtures("starts_processes")

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import gzip
+import logging
 import platform
 import re
 import sys
@@ -44,15 +45,26 @@ def install(program: str) -> None:
                 raise
             # The SDK reports the name of the class as the error's code. Few classes accept a new message.
             kind = type(type(error).__name__, (Exception,), {"__module__": type(error).__module__})
-            raise kind(_explain(error, loader, code_bundle)) from error
+            raise kind(_explain(error, loader, code_bundle)) from (None if _lacks_package(error) else error)
 
     vars(load)["explains_errors"] = True
     setattr(import_module(loader), name, load)
+    if program == "a0":
+        logging.getLogger("flyte").addFilter(_is_no_repetition)
+
+
+def _is_no_repetition(record: logging.LogRecord) -> bool:
+    """The SDK logs the error with its traceback twice, and then exits with it."""
+    return not str(record.msg).startswith(("Failed to load pickled task", "Failed to load task before execution"))
+
+
+def _lacks_package(error: Exception) -> bool:
+    return isinstance(error, ModuleNotFoundError) and bool(error.name) and "." not in str(error.name)
 
 
 def _explain(error: Exception, loader: str, code_bundle: Any) -> str:
     """Summaries show the first line and an app's status the last ones, so both name the versions."""
-    if isinstance(error, ModuleNotFoundError) and error.name and "." not in error.name:
+    if isinstance(error, ModuleNotFoundError) and _lacks_package(error):
         return (
             f"{NOT_LOADED}, and the image cannot load it: {error}\n"
             f"Add the package of {error.name} to the image. If it is your own module, first call "
