@@ -19,6 +19,25 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.client
 KNOBS = "def factor():\n    return 2\n"
+PACKAGED = """
+import os
+from pathlib import Path
+
+import flyte
+
+env = flyte.TaskEnvironment("packaged", include=["../../fees"])
+
+
+@env.task
+def total() -> int:
+    files = [*Path(__file__).with_name("prices").iterdir(), *Path("fees").glob("*")]
+    return int(os.environ["SHOP"]) * sum(int(each.read_text()) for each in files)
+
+
+@env.task
+def main() -> int:
+    return total()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -157,6 +176,27 @@ def test_saving_a_file_that_a_task_has_read_starts_a_round(server, desk, tmp_pat
         rate.write_text("3")
         assert desk.shows("rate changed") and desk.result()[0] != first
         assert "Warning" not in desk.read() and "Note" not in desk.read() and "Round 3" not in desk.read()
+
+
+def test_a_package_in_src_follows_its_data_files_and_new_ones(server, desk):
+    package = desk.folder / "src/shop"
+    for folder in (package / "prices", desk.folder / "fees"):
+        folder.mkdir(parents=True)
+    (package / "__init__.py").write_text("import os\nos.environ['SHOP'] = '1'\n")
+    (package / "prices/tea.txt").write_text("4")
+    (package / "flow.py").write_text(PACKAGED)
+    desk.arguments = lambda *_: ["src/shop/flow.py", "main"]
+    with desk.terminal(server):
+        assert desk.result()[0] == 4
+        desk.edit("src/shop/prices/tea.txt", "4", "5")
+        assert desk.result()[0] == 5
+        for name, total in (("src/shop/prices/jam.txt", 15), ("fees/post.txt", 25)):
+            (desk.folder.parent / "draft").write_text("10")
+            (desk.folder.parent / "draft").replace(desk.folder / name)
+            desk.shows(f"{name} changed")
+            assert desk.result()[0] == total
+        desk.edit("src/shop/__init__.py", "'1'", "'2'")
+        assert desk.result()[0] == 50
 
 
 def test_with_authentication_a_save_waits_only_a_key_aborts_and_the_server_may_restart(

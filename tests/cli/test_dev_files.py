@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from wingbeat.cli.dev_loop import files
-from wingbeat.cli.dev_loop.files import WatchedFiles, version_of
+from wingbeat.cli.dev_loop.files import WatchedFiles, matches_of, version_of
 from wingbeat.cli.dev_loop.imports import leading_imports
 
 
@@ -36,7 +36,7 @@ def test_a_save_between_loading_and_bundling_is_not_lost(main):
     watched = WatchedFiles(main)
     watched.loaded(main, version_of(main))
     main.write_text("X = 2\n")
-    watched.bundled({main: version_of(main)})
+    watched.bundled({main: version_of(main)}, {})
     assert watched.changed() == [main]
 
 
@@ -83,10 +83,44 @@ def test_nothing_is_imported_ahead_of_a_statement_of_the_users(main, source, exp
 def test_judging_many_changes_checks_each_file_a_fixed_number_of_times(main, tmp_path, monkeypatch):
     modules = [tmp_path / f"module_{number}.py" for number in range(200)]
     watched = WatchedFiles(main)
-    watched.bundled({path: version_of(path) for path in (main, *modules)})
+    watched.bundled({path: version_of(path) for path in (main, *modules)}, {})
     for path in modules:
         path.write_text("# formatted\n")
     checked = []
     monkeypatch.setattr(files, "version_of", lambda path, known: checked.append(path) or version_of(path, known))
     assert watched.possible_outputs() == modules
     assert len(checked) <= 3 * len(modules)
+
+
+def test_a_new_file_in_a_bundled_folder_is_a_change_unless_an_editor_left_it(main, tmp_path):
+    watched = WatchedFiles(main)
+    watched.bundled({main: version_of(main)}, matches_of([f"{tmp_path}/*"]))
+    for name in (".main.py.swp", "main.py~", "#main.py#", "4913", "march.csv"):
+        (tmp_path / name).touch()
+    watched.changed()
+    (tmp_path / "4913").unlink()
+    assert watched.changed() == [tmp_path / "march.csv"]
+    watched.used([], [], complete=True)
+    assert watched.possible_outputs() == [tmp_path / "march.csv"]
+    watched.used([], [tmp_path], complete=True)  # A task has listed the folder.
+    assert watched.possible_outputs() == []
+    watched.begin_round()
+    assert watched.changed() == []
+
+
+def test_a_save_is_seen_although_stat_answers_from_a_cache_as_on_nfs(main, monkeypatch):
+    monkeypatch.setattr(files, "CLOCK_SECONDS", -1)
+    watched, cached, real = WatchedFiles(main), main.stat(), type(main).stat
+    monkeypatch.setattr(type(main), "stat", lambda path, **more: cached if path == main else real(path, **more))
+    main.write_text("X = 22\n")
+    assert watched.changed() == [main]
+
+
+@pytest.mark.parametrize(
+    ("package", "expected"),
+    [('"""Doc."""\n__version__ = "1"', ["import pandas"]), ("import os\nos.environ['A'] = '1'", ["import os"])],
+)
+def test_nothing_is_imported_ahead_of_the_code_of_the_files_package(main, package, expected):
+    main.with_name("__init__.py").write_text(package)
+    main.write_text("import pandas\n")
+    assert leading_imports(main) == expected

@@ -74,8 +74,6 @@ def deployed(server, folder, name, package, top=""):
 
 @pytest.mark.parametrize("top", ["", "import triage\n"], ids=["not loaded", "loaded"])
 def test_a_deployment_has_the_modules_that_its_tasks_import_later(own_server, project, top):
-    if top:  # Of a package that is loaded, only modules are added.
-        (project / "src/triage/rate.py").write_text("RATE = 3\n")
     assert deployed(own_server, project, "inside", "triage", top)["outputs"] == [300]
 
 

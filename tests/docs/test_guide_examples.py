@@ -22,6 +22,7 @@ GUIDES = {
     "tasks/debugging.md": "## Debug in the browser",
     "tasks/local-runs.md": "In Python, use",
     "tasks/preloading.md": "## Find out",
+    "tasks/projects.md": "## What a run gets",
     "tasks/resources.md": "## Running out of memory",
     "tasks/restarts.md": "## Continue after a mismatch",
     "tasks/retries.md": "## Retry with backoff",
@@ -91,7 +92,8 @@ def save_programs(reader: Reader, page: str, end: str) -> list[tuple[str, str]]:
     """Save the page's programs, and return its commands with their expected output."""
     text = (ROOT / "docs" / page).read_text()
     text = text[: text.index(end)]
-    for source, name in re.findall(r"^```python\n(# (\w+\.py)\n.*?)^```", text, re.M | re.S):
+    for source, name in re.findall(r"^```(?:python|toml)\n(# ([\w/]+\.(?:py|toml))\n.*?)^```", text, re.M | re.S):
+        (reader.cwd / name).parent.mkdir(parents=True, exist_ok=True)
         (reader.cwd / name).write_text(source)
     sessions = "".join(re.findall(r"^```console\n(.*?)^```", text, re.M | re.S))
     steps = re.findall(r"^\$ (.+)\n((?:(?!\$ ).*\n)*)", sessions, re.M)
@@ -131,7 +133,7 @@ def test_the_connector_example_prints_what_its_guide_shows(tmp_path, unused_tcp_
 def test_the_ci_guides_job_and_fixture_start_their_own_servers(tmp_path, unused_tcp_port_factory):
     reader = Reader(tmp_path, unused_tcp_port_factory(), unused_tcp_port_factory())
     reader.run("cd examples")
-    *job, tests = save_programs(reader, "tasks/ci.md", "`disable_run_cache` stops")
+    *job, tests = save_programs(reader, "tasks/ci.md", "| Fixture |")
     try:
         for step in job:
             check(reader, *step)

@@ -1,7 +1,7 @@
-"""Adds to a code bundle the project's modules that its code imports later, such as inside a task.
+"""Completes a code bundle: the project's packages come whole, with the modules that its code imports later.
 
-The SDK bundles the modules that are loaded at submission. A task would miss the others, or find them in an editable
-installation, which is the user's working copy.
+The SDK bundles the modules that are loaded at submission. A task would miss the others and the data files, or find them
+in an editable installation, which is the user's working copy.
 """
 
 from __future__ import annotations
@@ -12,51 +12,67 @@ import functools
 import importlib.machinery
 import importlib.util
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from . import bundle_credentials, bundle_packages
 from .needs import replace
 from .runtime.distributions import SDK, SITES
+from .runtime.packages import nested_packages
 
-FEATURE = "later imports in code bundles"
-NEED = "def flyte._code_bundle._packaging:ls_files(source_path,copy_file_detection,ignore_group,additional_files)"
+FEATURE = "whole packages in code bundles"
+_LIST = "def flyte._code_bundle._packaging:ls_files(source_path,copy_file_detection,ignore_group,additional_files)"
+NEEDS = (_LIST, *bundle_packages.NEEDS, *bundle_credentials.NEEDS)
+"""No file is added unless it is screened."""
 _SUFFIXES = importlib.machinery.SOURCE_SUFFIXES + importlib.machinery.EXTENSION_SUFFIXES
 
 
 def install() -> None:
-    replace(NEED, _listing_imports)
+    replace(_LIST, _completing)
 
 
-def _listing_imports(list_files: Callable[..., Any]) -> Callable[..., Any]:
+def _completing(list_files: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(list_files)
     def ls_files(source_path: Path, copy_file_detection: str, *args: Any, **options: Any) -> Any:
         listing = list_files(source_path, copy_file_detection, *args, **options)
-        if copy_file_detection != "loaded_modules":
+        root = Path(source_path).resolve()
+        listed = {root / Path(each).absolute().relative_to(Path(source_path).absolute()) for each in listing[0]}
+        files = _completed(listed, root) if copy_file_detection == "loaded_modules" else listed
+        nested = sorted(
+            x for x in bundle_packages.packages_of(files, root) if x.parent != root and _is_top_level(x, root)
+        )
+        nested_packages()[:] = [each.relative_to(root).as_posix() for each in nested]
+        sys.path.extend({str(each.parent) for each in nested}.difference(sys.path))  # The SDK sends it to apps.
+        if files == listed:
             return listing
-        added = _imported_by(listing[0], Path(source_path).resolve())
-        if not added:
-            return listing
-        options["additional_files"] = [*(options.get("additional_files") or ()), *sorted(map(str, added))]
-        return list_files(source_path, copy_file_detection, *args, **options)
+        names = [str(each.relative_to(root)) for each in files]
+        return importlib.import_module("flyte._code_bundle._utils").ls_relative_files(names, source_path)
 
     return ls_files
 
 
-def _imported_by(bundled: Iterable[str], root: Path) -> set[Path]:
-    """The further files and folders below `root` that these files need. A package of which nothing is loaded comes
-    whole, since it may read its data files."""
-    known = {Path(each).resolve() for each in bundled}
-    pending = list(known)
-    added: set[Path] = set()
-    while pending:
-        for path in _imports_of(pending.pop()):
-            path = path.resolve()
-            if path not in known and path.is_relative_to(root) and not set(path.parts) & set(SITES):
-                known.add(path)
-                added.add(path)
-                pending += path.rglob("*.py") if path.is_dir() else [path]
-    return added
+def _completed(listed: set[Path], root: Path) -> set[Path]:
+    """With the rest of their packages and what they import below `root`, and so on."""
+    files, fresh = set(listed), listed
+    whole: set[Path] = set()
+    while fresh:
+        imported = {each for file in fresh for each in _imports_of(file)}
+        found = {x for x in map(Path.resolve, imported) if x.is_relative_to(root) and not set(x.parts) & set(SITES)}
+        for package in bundle_packages.packages_of(fresh, root) - whole:
+            whole.add(package)
+            found.update(bundle_packages.package_files(package, root, files))
+        fresh = found - files
+        files |= fresh
+    return files
+
+
+def _is_top_level(package: Path, root: Path) -> bool:
+    """Whether the project imports it by its own name, and not as in `src.shop`."""
+    if package.name not in sys.modules and ".".join(package.relative_to(root).parts) in sys.modules:
+        return False
+    spec = _spec_of(package.name)
+    return spec is not None and package in (Path(each).resolve() for each in spec.submodule_search_locations or ())
 
 
 def _imports_of(source: Path) -> Iterator[Path]:
@@ -78,23 +94,21 @@ def _imports_of(source: Path) -> Iterator[Path]:
 
 
 def _absolute(parts: list[str]) -> Iterator[Path]:
-    """Nothing is imported to find them."""
-    top = parts[0]
-    if top in SDK or top in sys.stdlib_module_names:
+    if parts[0] in SDK or parts[0] in sys.stdlib_module_names or not (spec := _spec_of(parts[0])):
         return
-    with contextlib.suppress(ImportError, ValueError):
-        is_loaded = top in sys.modules
+    if spec.has_location and spec.origin:
+        yield Path(spec.origin)
+    for folder in spec.submodule_search_locations or ():
+        yield from _below(Path(folder), parts[1:])
+
+
+def _spec_of(name: str) -> importlib.machinery.ModuleSpec | None:
+    """Nothing is imported to find it."""
+    with contextlib.suppress(ImportError, ValueError, AttributeError):
         # Unlike `find_spec`, this does not trigger a lazy module.
-        spec = object.__getattribute__(sys.modules[top], "__dict__").get("__spec__") if is_loaded else None
-        spec = spec or importlib.util.find_spec(top)
-        if spec is None:
-            return
-        if spec.has_location and spec.origin:
-            yield Path(spec.origin)
-        for folder in map(Path, spec.submodule_search_locations or ()):
-            if spec.has_location and not is_loaded:
-                yield folder
-            yield from _below(folder, parts[1:])
+        spec = object.__getattribute__(sys.modules[name], "__dict__").get("__spec__") if name in sys.modules else None
+        return spec or importlib.util.find_spec(name)
+    return None
 
 
 def _below(folder: Path, parts: list[str]) -> Iterator[Path]:

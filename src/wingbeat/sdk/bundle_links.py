@@ -83,7 +83,7 @@ def _listing_links(list_files: Callable[..., _Listing]) -> Callable[..., _Listin
         is_ignored = ignore_group.is_ignored if ignore_group else _never
         wanted = set(_included_files(source_path, additional_files or (), is_ignored))
         if copy_file_detection == "all":
-            wanted.update(_files_below(str(Path(source_path).absolute()), is_ignored))
+            wanted.update(files_below(str(Path(source_path).absolute()), is_ignored))
         if missing := wanted.difference(listing[0]):
             # Only further names: a link must not bring in a file that the SDK has left out, such as an ignored one.
             bundled = set(map(os.path.realpath, listing[0]))
@@ -130,7 +130,7 @@ def _included_files(root: Path, includes: Iterable[str], is_ignored: _IsIgnored)
         if (path := _below(root, name)) is None:
             continue
         if Path(path).is_dir():
-            yield from _files_below(path, is_ignored)
+            yield from files_below(path, is_ignored)
         elif Path(path).is_file():
             yield path
         else:
@@ -148,7 +148,7 @@ def _below(root: Path, name: str) -> str | None:
     return None
 
 
-def _files_below(top: str, is_ignored: _IsIgnored) -> Iterator[str]:
+def files_below(top: str, is_ignored: _IsIgnored) -> Iterator[str]:
     """Follows links, but does not enter Git's folder or a virtual environment. Raises ValueError."""
     pending, repeated = [top], 0
     visited: set[str] = set()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import glob
 import hashlib
 import os
 import re
@@ -16,6 +17,7 @@ from typing import NamedTuple
 
 import watchfiles
 
+from wingbeat.sdk.bundle_packages import is_scratch
 from wingbeat.sdk.filesystem.states import stamp_of, state_of
 
 HASHED_BYTES = 16 << 20
@@ -40,7 +42,7 @@ class FileVersion(NamedTuple):
 
 def version_of(path: Path, known: FileVersion | None = None) -> FileVersion:
     try:
-        status = path.stat()
+        status = _fresh_status(path)
         stamp = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         if known and known.stamp == stamp:
             return known
@@ -54,8 +56,31 @@ def version_of(path: Path, known: FileVersion | None = None) -> FileVersion:
         return FileVersion("")
 
 
+def _fresh_status(path: Path) -> os.stat_result:
+    """NFS answers `stat` from a cache for up to a minute, but asks its server when a file or folder is opened."""
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        os.close(os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY))
+        status = path.stat()
+    if not (stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)):
+        return status  # Opening a pipe or a device has effects.
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    try:
+        return os.fstat(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def matches_of(patterns: Iterable[str]) -> dict[str, set[Path]]:
+    """What each glob pattern matches now, apart from the files of editors."""
+    found = {pattern: glob.glob(pattern) for pattern in patterns}  # noqa: PTH207 (the SDK's rules for patterns)
+    return {pattern: {Path(x) for x in paths if not is_scratch(Path(x).name)} for pattern, paths in found.items()}
+
+
 class WatchedFiles:
-    """The files of the last bundle, the modules loaded since, and the files that tasks have read, by absolute path.
+    """The files of the last bundle, new files in its packages and includes, the modules loaded since, and the files
+    that tasks have read, by absolute path.
 
     Each version is taken before the round reads the file, so no save is lost. Only contents decide what has changed;
     notifications merely say when to compare."""
@@ -66,6 +91,7 @@ class WatchedFiles:
         self._seen: dict[Path, FileVersion] = {}
         self._loaded = {main}
         self._neighbors: set[Path] = set()
+        self._matches: dict[str, set[Path]] = {}
         self._began = 0.0
         self._inputs: set[Path] = set()
         self.knows_inputs = False
@@ -73,6 +99,7 @@ class WatchedFiles:
 
     def begin_round(self) -> None:
         self._began, self.knows_inputs = time.time(), False
+        self._add_new_files()
         self.accept(list(self._used))
         self._loaded = {self._main}
         self._neighbors = self._python_files()
@@ -81,7 +108,8 @@ class WatchedFiles:
         self._loaded.add(path)
         self._used[path] = version
 
-    def bundled(self, versions: dict[Path, FileVersion]) -> None:
+    def bundled(self, versions: dict[Path, FileVersion], matches: dict[str, set[Path]]) -> None:
+        self._matches = matches
         loaded = self._loaded & self._used.keys() & {self._main, *versions}
         self._used = versions | {path: self._used[path] for path in loaded}
 
@@ -98,7 +126,10 @@ class WatchedFiles:
     def possible_outputs(self) -> list[Path]:
         """The files whose change during the last round may be the work of a task, or concerns none."""
         changed = self.changed()
-        edited = {*self.modules_among(changed), *(self._inputs if self.knows_inputs else ())}
+        edited = set(self.modules_among(changed))
+        if self.knows_inputs:
+            listed = (path for path in changed if path.parent in self._inputs and not self._used[path].digest)
+            edited.update(self._inputs, (path for path in listed if not _is_our_output(path)))
         return [path for path in changed if path not in edited]
 
     def accept(self, paths: Iterable[Path]) -> None:
@@ -106,6 +137,7 @@ class WatchedFiles:
         self._used.update({path: self._current(path) for path in paths})
 
     def changed(self) -> list[Path]:
+        self._add_new_files()
         return [path for path, used in self._used.items() if self._current(path).digest != used.digest]
 
     def new_modules(self) -> list[Path]:
@@ -131,6 +163,7 @@ class WatchedFiles:
         this process forks."""
         folders = {each.parent for path in self._used for each in (path, Path(os.path.realpath(path)))}
         folders |= {path for path, version in self._used.items() if version.is_folder}
+        folders |= {Path(pattern).parent for pattern in self._matches}
         seconds = POLL_SECONDS * max(1.0, len(self._used) / POLLED_FILES)
         try:
             changes = watchfiles.watch(
@@ -149,7 +182,14 @@ class WatchedFiles:
         except (OSError, RuntimeError, UnicodeError):  # For example, the system's limit on watches is reached.
             select.select(descriptors, [], [], seconds / 4)
 
+    def _add_new_files(self) -> None:
+        """As files that were missing in the last round."""
+        for pattern, paths in matches_of(self._matches).items():
+            for path in paths - self._matches[pattern]:
+                self._used.setdefault(path, FileVersion(""))
+
     def _has_unseen_change(self) -> bool:
+        self._add_new_files()
         seen = self._seen.copy()
         return any(self._current(path).digest != seen.get(path, used).digest for path, used in self._used.items())
 

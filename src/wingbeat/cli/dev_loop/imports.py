@@ -60,11 +60,21 @@ def leading_imports(file: Path) -> list[str]:
     statements: list[str] = []
     with contextlib.suppress(OSError, SyntaxError, ValueError, RecursionError), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # Loading the file shows them.
-        _collect(file, statements, {file})
+        _collect(_first_executed(file), statements, {file}, file)
     return statements
 
 
-def _collect(file: Path, statements: list[str], visited: set[Path]) -> None:
+def _first_executed(file: Path) -> Path:
+    """The packages around a file run before it. Those that only define constants cannot affect a library."""
+    for folder in reversed(file.parents):
+        if (package := folder / "__init__.py").is_file():
+            for node in ast.parse(package.read_bytes()).body:
+                if not (isinstance(node, ast.Expr | ast.Assign) and isinstance(node.value, ast.Constant)):
+                    return package
+    return file
+
+
+def _collect(file: Path, statements: list[str], visited: set[Path], main: Path) -> None:
     """The first import of a module of the user's continues the list in that module, and ends it."""
     tree = ast.parse(file.read_bytes())
     for node in tree.body if ast.get_docstring(tree) is None else tree.body[1:]:
@@ -77,14 +87,14 @@ def _collect(file: Path, statements: list[str], visited: set[Path]) -> None:
         for module, statement in steps:
             package = module.partition(".")[0]
             if package not in sys.builtin_module_names:
-                spec = PathFinder.find_spec(package)
-                if spec is None:
+                spec = PathFinder.find_spec(package, [*sys.path, str(main.parent)])
+                if spec is None or package in main.parent.parts:  # An installed copy of the user's package is not used.
                     return
                 places = [spec.origin] if spec.origin else list(spec.submodule_search_locations or ())
                 if not all(place.startswith(_INSTALLED) for place in places):
                     own = absolute(places[0])
                     if own.suffix == ".py" and own not in visited and package not in sys.modules:
-                        _collect(own, statements, visited | {own})
+                        _collect(own, statements, visited | {own}, main)
                     return
             statements.append(statement)
 
@@ -113,7 +123,7 @@ class HeadStart:
     def import_libraries(self) -> None:
         """Call it where the file would be read. Raises whatever an import does."""
         self._is_recording = False
-        self._stamps.update({folder: stamp(folder) for folder in (".", *sys.path)})
+        self._stamps.update({folder: stamp(folder) for folder in (".", *sys.path, str(self._file.parent))})
         self._statements = leading_imports(self._file)
         with self._holding_back(1), self._holding_back(2):
             self._is_recording = True

@@ -114,8 +114,8 @@ class DevLoop:
                     is_replaceable = False
                 case Loaded(path, version):
                     self._files.loaded(path, version)
-                case Bundled(versions):
-                    self._files.bundled(versions)
+                case Bundled(versions, matches):
+                    self._files.bundled(versions, matches)
                 case Used(read, bundled, complete):
                     self._files.used(read, bundled, complete=complete)
                 case Following(run, is_build):

@@ -39,6 +39,7 @@ class Loaded(NamedTuple):
 
 class Bundled(NamedTuple):
     versions: dict[Path, FileVersion]
+    matches: dict[str, set[Path]]
 
 
 class Following(NamedTuple):

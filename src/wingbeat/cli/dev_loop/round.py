@@ -12,7 +12,7 @@ from multiprocessing.connection import Connection as Channel
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from wingbeat.cli.dev_loop.files import version_of
+from wingbeat.cli.dev_loop.files import matches_of, version_of
 from wingbeat.cli.dev_loop.imports import HeadStart, absolute, intercept_modules
 from wingbeat.cli.dev_loop.process import (
     EXIT_SECONDS,
@@ -90,6 +90,7 @@ class RoundSession(RunSession):
         bundle_files.observe_bundles(self._report_bundle)
         if afresh:
             resident.overwrite_task_cache(except_task=launcher.IMAGE_TASK)
+        resident.before_loading(self._wait_for_start)
         intercept_modules(self._before_reading)
         with self.detachable():
             threading.Thread(target=self._obey, daemon=True).start()
@@ -158,13 +159,12 @@ class RoundSession(RunSession):
         return False
 
     def _before_reading(self, path: Path) -> None:
-        if self._head_start:
-            if path != self._file:  # A library imports it. The head start notices if it changes.
-                return
-            self._wait_for_start(self._head_start)
-        self._report(Loaded(path, version_of(path)))
+        if not self._head_start:  # Otherwise a library imports it, and the head start notices if it changes.
+            self._report(Loaded(path, version_of(path)))
 
-    def _wait_for_start(self, head_start: HeadStart) -> None:
+    def _wait_for_start(self) -> None:
+        if not (head_start := self._head_start):
+            return
         try:
             head_start.import_libraries()
             self._may_start.wait()
@@ -177,14 +177,15 @@ class RoundSession(RunSession):
         self._report(Began())
         head_start.show_output()
 
-    def _report_bundle(self, root: Path, files: list[Path]) -> None:
+    def _report_bundle(self, root: Path, files: list[Path], patterns: set[str]) -> None:
         self._root = root
-        self._report(Bundled({absolute(path): version_of(path) for path in files}))
+        self._report(Bundled({absolute(path): version_of(path) for path in files}, matches_of(patterns)))
 
     def _report_used(self, run: Run) -> None:
         with contextlib.suppress(CliError):
             used = run.get("used-files")
-            bundled = [*{absolute(self._root / name) for name in used["bundle"]} - {*map(Path, used["changed"])}]
+            changed = {each for path in map(Path, used["changed"]) for each in (path, path.parent)}
+            bundled = [*{absolute(self._root / name) for name in used["bundle"]} - changed]
             self._report(Used([*map(Path, used["read"])], bundled, used["complete"]))
 
     def _on_follow(self, run: Run, follower: Follower) -> None:

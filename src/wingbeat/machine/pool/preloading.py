@@ -329,12 +329,12 @@ def _lookup(spec: LaunchSpec, env: dict[str, str], sandbox: Scope | None) -> _Lo
         key = Key((code, secret_files), recipe, environment, _digest(environment, code))
         return _Place(key, (program, spec.files, lasting, secret_files, recipe))
 
-    if resolver[2::2] != ("mod", "instance"):  # Only the default resolver is known to do nothing but import a file.
+    if resolver[2:6:2] != ("mod", "instance"):  # Only the default resolver is known to do nothing but import a file.
         only = place((resolver, bundle, names, versions), None)
         return _Lookup("", only, only, only)
     source = (spec.user, "--tgz" in following)
-    of_file = place((resolver[:-1], source), bundle)
-    return _Lookup(resolver[-1], of_file, place((resolver, names, source), (bundle, versions)), of_file)
+    of_file = place((resolver[:5] + resolver[6:], source), bundle)
+    return _Lookup("".join(resolver[5:6]), of_file, place((resolver, names, source), (bundle, versions)), of_file)
 
 
 def _digest(*parts: object) -> str:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from .. import bundle_credentials, bundle_imports, bundle_links
 from ..needs import PLAIN_HTTP
-from ..runtime import folder_uploads
-from . import build_folder, starts
+from ..runtime import folder_uploads, packages
+from . import build_folder, package_loading, starts
 
 _SESSION = "flyte.remote._client.auth._session:SessionConfig"
 
@@ -170,7 +170,9 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
     build_folder.FEATURE: (build_folder.NEEDS, "image builds are refused"),
     bundle_links.FEATURE: (bundle_links.NEEDS, "`include` and `--copy-style all` are refused"),
     bundle_credentials.FEATURE: (bundle_credentials.NEEDS, "`include` and `--copy-style all` are refused"),
-    bundle_imports.FEATURE: ((bundle_imports.NEED,), "a bundle lacks the modules that a task imports when it runs"),
+    bundle_imports.FEATURE: (bundle_imports.NEEDS, "a bundle has only the loaded modules, and what `include` names"),
+    packages.FEATURE: (packages.NEEDS, "a package in `src` needs `--root-dir src`"),
+    package_loading.FEATURE: (package_loading.NEEDS, "a file in a package is loaded as a script"),
     folder_uploads.FEATURE: (folder_uploads.NEEDS, "`Dir.from_local` is refused"),
     "client directory uploads": (
         (

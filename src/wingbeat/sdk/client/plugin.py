@@ -10,10 +10,10 @@ from collections.abc import Callable
 
 from .. import bundle_credentials, bundle_imports, bundle_links, internals
 from ..guards import refuse_calls
-from ..runtime import folder_uploads, queues
+from ..runtime import folder_uploads, packages, queues
 from ..runtime.deferred import after_import
 from ..values import hooks as values
-from . import build_folder, speedups
+from . import build_folder, package_loading, speedups
 from .internals import COMMAND_INPUTS
 
 
@@ -42,6 +42,8 @@ def register() -> None:
     _patch("client app failures", _installer(".app_failures"))
     _patch_after_import("flyte.app", "client app selection", _installer(".serving", "install_selection"))
     _patch("client app variables", _installer(".serving", "install_variables"))
+    if "flyte.cli._common" in sys.modules:
+        _patch(package_loading.FEATURE, package_loading.install)
     if sys.modules.keys() & {"flyte.cli._prefetch", "flyte.prefetch"}:
         _patch("client prefetch cache", _installer(".prefetch"))
     if sys.modules.keys() & {"flyte.cli._run", "flyte.cli._serve"}:
@@ -62,6 +64,7 @@ def register_shared() -> None:
     _patch_after_import("flyte._code_bundle.bundle", bundle_links.FEATURE, bundle_links.install)
     _patch_after_import("flyte._code_bundle.bundle", bundle_imports.FEATURE, bundle_imports.install)
     _patch_after_import("flyte._code_bundle.bundle", bundle_credentials.FEATURE, bundle_credentials.install)
+    _patch_after_import(packages.RESOLVER, packages.FEATURE, packages.install)
     _patch_after_import("flyte.remote._action", "client outputs of failed runs", _installer(".outputs"))
     waiting = _installer(".outputs", "install_waiting")
     _patch_after_import("flyte.remote._action", "client waiting for failed runs", waiting)

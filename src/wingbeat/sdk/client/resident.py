@@ -11,7 +11,8 @@ from .bundle_files import BUNDLE_LIST
 
 _CACHE = ("def flyte._code_bundle.bundle:_read_bundle_cache", "def flyte._code_bundle.bundle:_write_bundle_cache")
 _START = "async flyte._run:_Runner._run_remote"
-NEEDS = (BUNDLE_LIST, *_CACHE, _START, "attribute flyte._run:_Runner._overwrite_cache")
+_LOAD = "def flyte.cli._common:ObjectsPerFileGroup.get_command"
+NEEDS = (BUNDLE_LIST, *_CACHE, _START, _LOAD, "attribute flyte._run:_Runner._overwrite_cache")
 LATE_IMPORTS = (
     "flyte.cli._run",
     "flyte._code_bundle",
@@ -32,6 +33,20 @@ def bypass_bundle_cache() -> None:
     day, so that undoing the edit would run the wrong code. Its entries also outlive a reset of the server."""
     for need in _CACHE:
         replace(need, lambda original: lambda *args, **kwargs: None)
+
+
+def before_loading(prepare: Callable[[], None]) -> None:
+    """`prepare` is called when the SDK has read its configuration, and before anything reads the user's code."""
+
+    def wrap(load: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(load)
+        def get_command(*args: Any) -> Any:
+            prepare()
+            return load(*args)
+
+        return get_command
+
+    replace(_LOAD, wrap)
 
 
 def overwrite_task_cache(*, except_task: str) -> None:

@@ -10,6 +10,8 @@ import sys
 from importlib import import_module
 from typing import Any
 
+from ..runtime.packages import own_name
+
 
 def install_selection() -> None:
     resolver: Any = import_module("flyte._internal.resolvers.app_env").AppEnvResolver
@@ -22,9 +24,19 @@ def install_selection() -> None:
         module, _, variable = chosen.partition(":")
         found = getattr(sys.modules.get(module), "__dict__", {})
         named = [key for key, each in found.items() if isinstance(each, kind) and each.name == app_env.name]
-        return f"{module}:{named[0]}" if named and variable not in named else chosen
+        if named and variable not in named:
+            variable = named[0]
+        return f"{_name_in_app(module)}:{variable}" if variable else chosen
 
     resolver.loader_args = loader_args
+
+
+def _name_in_app(module: str) -> str:
+    """An app finds a package below the root only through the search path that the SDK sends."""
+    name = own_name(module)
+    return (
+        name if name == module or import_module("flyte._initialize").get_init_config().sync_local_sys_paths else module
+    )
 
 
 def install_variables() -> None:

@@ -32,6 +32,9 @@ from ..runtime.masking import FEATURE as MASKING
 from ..runtime.masking import install as install_masking
 from ..runtime.masking import mask_prints
 from ..runtime.output_masking import install as mask_output
+from ..runtime.packages import FEATURE as PACKAGES
+from ..runtime.packages import NEEDS as PACKAGE_NEEDS
+from ..runtime.packages import install as install_packages
 from ..runtime.queues import FEATURE as QUEUES
 from ..runtime.queues import NEEDS as QUEUE_NEEDS
 from ..runtime.queues import install as install_queues
@@ -483,6 +486,7 @@ def install() -> str:
     if not (state := _state()):
         install_or_refuse(PATHS, (PATHS_NEED,), install_paths)
         install_or_refuse(QUEUES, QUEUE_NEEDS, install_queues)
+        install_or_refuse(PACKAGES, PACKAGE_NEEDS, install_packages)
         install_or_refuse(UPLOADS, UPLOAD_NEEDS, install_uploads)
         install_or_refuse(VALUES, VALUE_NEEDS, install_values)
         install_aborts()

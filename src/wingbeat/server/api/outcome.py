@@ -199,8 +199,8 @@ def _complete(literal: Any) -> Any:
 
 async def _arguments(records: Records, storage: Storage, root: ActionRecord, mask: Mask) -> list[str]:
     spec = TaskSpec.FromString(await Specs(records).of(root) if root.action_type == ActionType.TASK else b"")
-    match list(spec.task_template.container.args)[-4:]:
-        case ["mod", module, "instance", name]:
+    match list(spec.task_template.container.args):
+        case [*_, "mod", module, "instance", name] | [*_, "mod", module, "instance", name, "packages", _]:
             task = [module.replace(".", "/") + ".py", name]
         case _:
             task = ["FILE", "TASK"]

@@ -1,0 +1,52 @@
+"""Which files of a package are bundled."""
+
+import subprocess
+
+import pytest
+
+from wingbeat.sdk import bundle_packages
+from wingbeat.sdk.bundle_packages import package_files, packages_of
+
+
+def write(root, files):
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+
+
+def test_a_package_is_the_outermost_one_below_the_root(tmp_path):
+    packages = ["__init__.py", "a/__init__.py", "a/b/__init__.py", "src/plain/sub/__init__.py", "tests/__init__.py"]
+    write(tmp_path, dict.fromkeys([*packages, "flows/x.py", "src/loose.py"], ""))
+    assert packages_of(tmp_path.rglob("*.py"), tmp_path) == {tmp_path / "a", tmp_path / "src/plain"}
+
+
+@pytest.mark.parametrize("repository", [True, False])
+def test_ignored_and_hidden_files_stay_out(tmp_path, repository, starts_processes):
+    if repository:
+        subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    rules = {
+        ".gitignore": "*.secret\noutputs/\n",
+        ".flyteignore": "src/shop/large.bin\n",
+        "src/shop/.gitignore": "/local.yaml\n",
+        "src/shop/cache/.gitignore": "*\n",
+    }
+    out = ["clé.secret", "outputs/a/b.csv", "large.bin", "local.yaml", "cache/x", ".aws/config", "a.py~", "run.log"]
+    kept = ["__init__.py", "conf/local.yaml", "data/größe [1].csv"]
+    write(tmp_path, rules | {f"src/shop/{name}": "" for name in (*out, *kept)})
+    package = tmp_path / "src/shop"
+    assert sorted(package_files(package, tmp_path, ())) == [package / name for name in kept]
+
+
+@pytest.mark.parametrize(
+    ("text", "refusal"),
+    [
+        ("x" * 1001, "largest file is .*extra"),
+        ('{"private_key": "-----BEGIN PRIVATE KEY-----\\n' + "Ab3+" * 16, "extra holds a private key"),
+    ],
+)
+def test_what_is_large_or_a_private_key_is_refused_unless_it_is_included(tmp_path, monkeypatch, text, refusal):
+    monkeypatch.setattr(bundle_packages, "MAX_BYTES", 1000)
+    write(tmp_path, {"shop/__init__.py": "HEADER = '-----BEGIN PRIVATE KEY-----'", "shop/extra": text})
+    with pytest.raises(ValueError, match=refusal):
+        package_files(tmp_path / "shop", tmp_path, ())
+    assert package_files(tmp_path / "shop", tmp_path, {tmp_path / "shop/extra"}) == [tmp_path / "shop/__init__.py"]
