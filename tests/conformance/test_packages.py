@@ -80,6 +80,20 @@ def test_the_children_of_a_deployed_task_have_the_package_too(server, tmp_path, 
     assert details["outputs"] == [EXPECTED.format("shop")], details
 
 
+def test_a_folder_in_src_needs_no_init_file(server, tmp_path):
+    (project(tmp_path, "plain") / "__init__.py").unlink()
+    details = server.finish(run_name(server.flyte("run", "src/shop/pipeline.py", "main", cwd=tmp_path)))
+    assert details["outputs"] == [EXPECTED.format("shop")], details
+
+
+def test_the_package_takes_the_place_of_an_installed_copy(server, tmp_path):
+    project(tmp_path / "project", "fresh")
+    (project(tmp_path / "installed", "stale") / "rate.py").write_text("RATE = 50\n")
+    path = {"PYTHONPATH": str(tmp_path / "installed/src")}
+    run = run_name(server.flyte("run", "src/shop/pipeline.py", "main", cwd=tmp_path / "project", **path))
+    assert server.finish(run)["outputs"] == [EXPECTED.format("shop")]
+
+
 def test_scripts_in_a_package_still_import_their_neighbours(server, tmp_path):
     package = project(tmp_path, "unused", folder="flows")
     (package / "json.py").unlink()
@@ -94,3 +108,11 @@ def test_a_key_in_the_package_is_refused(server, tmp_path):
     (project(tmp_path, "keyed") / "notes.txt").write_text(f"wbo_{'0a' * 32}")
     refused = server.flyte("run", "src/shop/pipeline.py", "main", cwd=tmp_path, check=False)
     assert refused.code and "holds a Wingbeat key" in refused.flat
+
+
+def test_a_reusable_worker_imports_the_package_by_its_name(server, tmp_path):
+    steps = project(tmp_path, "pooled") / "steps.py"
+    pool = '"pooled", reusable=flyte.ReusePolicy(replicas=2, concurrency=1)'
+    steps.write_text(steps.read_text().replace('"pooled"', pool))
+    details = server.finish(run_name(server.flyte("run", "src/shop/pipeline.py", "main", cwd=tmp_path)))
+    assert details["outputs"] == [EXPECTED.format("shop")], details
