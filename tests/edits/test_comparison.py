@@ -24,7 +24,7 @@ from pydantic import BaseModel
 
 from helpers import scale, timed, title
 
-logging.basicConfig(level=logging.INFO)
+logging.basicConfig(level=logging.INFO, filename="run.log")
 log = logging.getLogger(__name__)
 HERE = Path(__file__).resolve().parent
 WIDTH = int(os.environ.get("WIDTH", "40"))

@@ -72,6 +72,21 @@ def test_a_tool_is_edited_alone(decorator):
     assert affected(pipe("from flyte.ai.agents import tool", decorator=decorator)) == ["last"]
 
 
+@pytest.mark.parametrize(
+    ("call", "first", "tasks"),
+    [
+        ("level=logging.WARNING, format='%(message)s'", "logging.getLogger().info('x')", []),
+        ("filename='run.log'", "1", ["first", "last"]),
+        ("level=setup()", "1", ["first", "last"]),
+        ("level=10", "logging.getLogger().addHandler(logging.FileHandler('a'))", ["first", "last"]),
+        ("level=10", "logging.getLogger().isEnabledFor(10)", ["first", "last"]),
+        ("level=10", "logging.basicConfig(filename='a')", ["first", "last"]),
+    ],
+)
+def test_logging_to_the_console_affects_no_result_unless_code_depends_on_it(call, first, tasks):
+    assert affected(pipe("# here", first), "# here", f"logging.basicConfig({call})") == tasks
+
+
 def test_a_fix_may_leave_an_import_unused_or_add_a_table():
     assert affected(pipe("import scipy", last="scipy.pi"), "scipy.pi", "3") == ["last"]
     assert affected(pipe("# here"), "# here", "T = collections.defaultdict(int)") == []

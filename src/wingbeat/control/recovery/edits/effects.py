@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import ast
+import re
 import sys
 from collections.abc import Iterable
-from functools import cache
+from functools import cache, cached_property
 
 from wingbeat.control.recovery.edits import vocabulary as known
 from wingbeat.control.recovery.edits.modules import Found, Statement
@@ -18,6 +19,10 @@ _HARMLESS_DUNDERS = ("__all__", "__author__", "__doc__", "__version__")
 _UNDERSTOOD = frozenset({Use.DECLARES, Use.REGISTERS})
 _STORED = frozenset({Use.HELD, Use.SUBSCRIPTED})
 _NOT_CALLED = _STORED | {Use.READ}
+_USES_LOGGING_STATE = re.compile(
+    rb"(?i:handler)|isEnabledFor|getEffectiveLevel|\.level\b|addFilter|logging\.(?:config|root)|(?:dict|file)Config"
+    rb"|RecordFactory|setLoggerClass"
+)
 
 
 class Effects:
@@ -60,9 +65,34 @@ class Effects:
         for each in statement.imports:
             if self._program.modules.loaded_by(each) or self.is_imported_for_effect(statement, each):
                 return True
+        if statement in self._console_logging:
+            return False
         if self._program.scans[statement].code.acts or not self._are_inert(self._program.mentions[statement]):
             return True
         return self._calls_hooks(statement)
+
+    @cached_property
+    def _console_logging(self) -> set[Statement]:
+        """The calls of `logging.basicConfig`, if all only decide what is printed and no code can find out about them."""
+        calls = {
+            statement
+            for statement, mentions in self._program.mentions.items()
+            if any("logging.basicConfig" in found.external for _, found in mentions)
+        }
+        if not calls or not all(map(self._only_sets_up_console, calls)):
+            return set()
+        return set() if any(_USES_LOGGING_STATE.search(x.file.source) for x in self._program.modules.all) else calls
+
+    def _only_sets_up_console(self, statement: Statement) -> bool:
+        match statement.node:
+            case ast.Expr(value=ast.Call(args=[], keywords=keywords)):
+                values = [each.value for each in keywords if each.arg in ("level", "format", "datefmt", "style")]
+                is_plain = all(isinstance(each, ast.Constant) or chain_of(each) for each in values)
+                mentions = self._program.mentions[statement]
+                others = [each for each in mentions if each[1].external != ["logging.basicConfig"] or each[1].values]
+                is_the_call = all(mention.use is not Use.CALLED for mention, _ in others)
+                return len(values) == len(keywords) and is_plain and is_the_call and self._are_inert(others)
+        return False
 
     def _are_inert(self, mentions: Iterable[tuple[Mention, Found]]) -> bool:
         return all(self._is_inert(mention.use, found) for mention, found in mentions if not mention.depth)
