@@ -73,7 +73,7 @@ class Effects:
 
     @cached_property
     def _console_logging(self) -> set[Statement]:
-        """The calls of `logging.basicConfig`, if all only decide what is printed and no code can find out about them."""
+        """The calls of `logging.basicConfig`, if all only decide what is printed, and no code can notice them."""
         calls = {
             statement
             for statement, mentions in self._program.mentions.items()
