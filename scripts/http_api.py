@@ -16,6 +16,7 @@ from wingbeat.server.api.routes import (
     FORMS,
     PAGES,
     PAUSES,
+    PROMPTS,
     PRUNE,
     RECOVERY,
     REQUIREMENTS,
@@ -33,7 +34,7 @@ from wingbeat.server.web.responses import Response
 ROOT = Path(__file__).parents[1]
 SECTIONS = (
     *(HEALTH, PAGES, V1, APPS, BACKFILLS, PAUSES, RECOVERY, REQUIREMENTS, TRIGGERS, UPLOADS, PRUNE, USAGE, SIGNALS),
-    *(FORMS, LOGIN, APP_LOGIN, OAUTH, USERS, DOCTOR),
+    *(PROMPTS, FORMS, LOGIN, APP_LOGIN, OAUTH, USERS, DOCTOR),
 )
 SCOPED = f"{V1.prefix}/{{project}}/{{domain}}/"
 HEADER = """\

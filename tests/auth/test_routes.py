@@ -34,7 +34,7 @@ NEEDS = {  # The first match counts.
     r"/(UpdateStatus|Lease|CreateProject)$|^/metrics|^/wingbeat/(doctor|prune|users/)": "server admin",
     r"/(Create|Update|Delete)(Project|Secret|Settings)$|-key$": "admin",
     r"Service/(Get|List|Stat|Watch|Tail|CreateDownloadLink)|^/v2/domain/|/apps/show$": "viewer",
-    r"Service/|^/wingbeat/(apps|backfills|pause|recovery|resume|triggers|uploads)/|/requirements$": "runner",
+    r"Service/|^/wingbeat/(apps|backfills|pause|recovery|resume|triggers|uploads)/|/(requirements|debugger)$": "runner",
 }
 
 

@@ -28,6 +28,7 @@ SHOWS_USERS_TEXT = {
     "run": [("--name hostile hostile.py main", "marker")],
     "dev": [("hostile.py main", "marker")],
     "watch": [("hostile", "marker")],
+    "debug": [("hostile", "marker"), ("{codes}", "")],
     "why": [("hostile", "marker"), ("hostile -o json", "marker"), ("{codes}", "")],
     "runs": [("", "ValueError"), ("-o json", "marker")],
     "pause": [("--queue q --reason {line}", ""), ("--queue {line}", ""), ("--list", ""), ("--list -o json", "")],
@@ -73,11 +74,11 @@ ONLY_THE_OPERATORS_TEXT = {
     *("install", "serve", "controller", "manifests", "preflight", "handback"),
     *("projects", "projects manifests", "projects policy"),
 }
-ON_A_TERMINAL = ("run", "dev", "watch", "apps logs")
+ON_A_TERMINAL = ("run", "dev", "watch", "debug", "apps logs")
 """These stream, and ask whether they have a terminal."""
 
 OUR_COLOURS = re.compile(r"\x1b\[(?:(?:[012]|3[1-6]|90);?)+m")
-OUR_REDRAWING = re.compile(r"\x1b\[\?25[hl]|\r(?:\x1b\[2K\x1b\[1A)*\x1b\[2K")
+OUR_REDRAWING = re.compile(r"\x1b\[\?25[hl]|\r(?:\x1b\[2K\x1b\[1A)*\x1b\[2K|\r(?:\x1b\[1A\x1b\[2K)+")
 CONTROLS = re.compile(".{0,40}[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e].{0,40}")
 
 
@@ -112,6 +113,9 @@ def on_a_terminal(server, words: list[str]) -> tuple[int, str]:
         if words[0] == "dev":
             terminal.until(lambda text: "Waiting for a save" in text)
             terminal.type("q")
+        elif words[:2] == ["debug", "hostile"]:
+            terminal.until(lambda text: text.endswith("(Pdb)"))
+            terminal.type("print(text)\rq\r")
         return terminal.wait(), terminal.written.decode().replace("\r\n", "\n")
 
 
@@ -139,7 +143,7 @@ def test_no_command_passes_on_terminal_codes(server, tmp_path):
             assert code in (0, 1, 2) and "Usage:" not in written, (words, written)
             assert expected in written and written.strip(), (words, written)
             theirs = OUR_COLOURS.sub("", written)
-            if command in ("run", "dev", "watch"):
+            if command in ("run", "dev", "watch", "debug"):
                 theirs = OUR_REDRAWING.sub("", theirs)
             if found := CONTROLS.search(theirs):
                 passed_on[f"{command} {arguments}"] = found[0]

@@ -19,7 +19,7 @@ GUIDES = {
     "tasks/caching.md": "## Cache keys",
     "tasks/containers.md": "## Inputs and outputs",
     "tasks/data.md": "## Pass a data frame",
-    "tasks/debugging.md": "## Debug in the browser",
+    "tasks/debugging.md": "Open the debugger at the failing line",
     "tasks/local-runs.md": "In Python, use",
     "tasks/preloading.md": "## Find out",
     "tasks/projects.md": "## What a run gets",

@@ -539,11 +539,12 @@ export interface Pod {
   requests: Record<string, string>;
 }
 
-/** Pass `cursor` to get the next page, and after the last page the actions that have changed. */
+/** Pass `cursor` to get the next page, and after the last page the actions that have changed. `stopped` says that a task waits at a debugger's prompt. */
 export interface Progress {
   actions: ActionProgress[];
   cursor: string;
   more: boolean;
+  stopped?: boolean;
 }
 
 /** `runs` and `failed` count runs of the period. `running` and `waiting` count actions now. */

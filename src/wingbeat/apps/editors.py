@@ -7,8 +7,9 @@ import hashlib
 import msgspec
 
 from wingbeat.apps.backend import AppId
-from wingbeat.auth import Denied, Principal, Role
+from wingbeat.auth import Denied, Principal
 from wingbeat.control import Vault
+from wingbeat.control.workflow.prompts import authorize_debugging
 from wingbeat.database import Database, RecordNotFound, Records
 from wingbeat.execution.debugging import editor_address, editor_password
 from wingbeat.resources import DEFAULT_ORG, ActionId, ActionPhase, PodRecord, RunId
@@ -42,9 +43,7 @@ class Session(msgspec.Struct, frozen=True):
 
     def authorize(self, principal: Principal) -> None:
         """Raises Denied."""
-        role = Role.RUNNER if principal.name == self.owner else Role.ADMIN
-        if principal.delegated or principal.workload or not principal.may(role, self.run.project):
-            raise Denied(f"only {self.owner}, who started run {self.run.run}, and admins may open its debugger")
+        authorize_debugging(principal, self.run, self.owner)
 
 
 def editor_key(vault: Vault) -> bytes:

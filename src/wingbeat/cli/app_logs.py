@@ -38,7 +38,9 @@ def print_logs(
     timestamps: bool,
     since: dt.datetime | None,
     tail: int | None,
+    brief: bool = False,
 ) -> None:
+    """With `brief`, a replica's name is shown without that of its app."""
     import pyqwest
     from connectrpc.errors import ConnectError
     from flyteidl2.app.app_definition_pb2 import Identifier
@@ -64,7 +66,9 @@ def print_logs(
         for response in AppLogsServiceClientSync(server.endpoint, http_client=http).tail_logs(request, headers=headers):
             names |= {each.name for each in response.replicas.replicas}
             for batch in response.batches.logs:
-                before = f"{batch.replica_id.name} | " if len(names) > 1 else ""
+                name = batch.replica_id.name
+                name = name.removeprefix(f"{id.name}-{id.project}-{id.domain}-") if brief else name
+                before = f"{name} | " if len(names) > 1 else ""
                 for line in batch.structured_lines:
                     # A carriage return hides nothing here: a visitor could use one to erase the start of a line.
                     text = style(line.message, dim=True) if line.originator == SYSTEM else line.message

@@ -13,7 +13,7 @@ from wingbeat.cli.terminal import echo
 from wingbeat.settings.quantities import describe_duration
 
 POLL_SECONDS = 0.2
-_READY = ("running", "idle", "waking")
+READY = ("running", "idle", "waking")
 
 
 class Result(TypedDict):
@@ -29,9 +29,10 @@ class Result(TypedDict):
 
 class Wait:
     """Polls an app, and prints each new status to standard error. The server stores a rollout, so an outage only
-    delays the result: until the deadline, or without one for a minute."""
+    delays the result: until the deadline, or without one for a minute. A `brief` status does not quote the log."""
 
-    def __init__(self, server: Server, app: dict[str, str], *, seconds: float | None) -> None:
+    def __init__(self, server: Server, app: dict[str, str], *, seconds: float | None, brief: bool = False) -> None:
+        self._brief = brief
         self._server, self._identity = server, {part: app[part] for part in ("project", "domain", "name")}
         self._deadline = time.monotonic() + (seconds or math.inf)
         self._shown = ""
@@ -57,9 +58,14 @@ class Wait:
         return found
 
     def _show(self, status: str) -> None:
+        status = without_log(status) if self._brief else status
         if status != self._shown:
             self._shown = status
             echo(f"{full_name(self._identity)}: {self._server.adapted(status)}", err=True)
+
+
+def without_log(status: str) -> str:
+    return status.partition("\n")[0].removesuffix(" Last lines of its log:")
 
 
 def is_changing(app: Json) -> bool:
@@ -92,7 +98,7 @@ def deployment_result(server: Server, app: dict[str, str], seconds: float | None
         error = f"the new replicas of {name} did not start: {found['restart_failure']}"
     elif found["state"] == "stopped":
         error = f"{name} is stopped"
-    elif found["state"] not in _READY:
+    elif found["state"] not in READY:
         error = f"revision {revision} of {name} has failed: {found['note']}"
     return {
         "app": name,

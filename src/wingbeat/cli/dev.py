@@ -24,7 +24,7 @@ _NO_RECOVERY = {"recover": None, "reuse": (), "rerun": (), "reuse_unchanged": Fa
 
 
 @click.command(cls=RunCommand, context_settings={"allow_interspersed_args": False})
-@click.argument("arguments", metavar="FILE TASK [INPUTS]", nargs=-1, required=True)
+@click.argument("arguments", metavar="FILE TASK [INPUTS] | FILE APP", nargs=-1, required=True)
 @click.option("--manual", is_flag=True, help="Wait for a key instead of a save, for workflows with side effects.")
 @click.option("--recover", metavar="RUN", help="Continue RUN in the first round.")
 @click.option("--reuse", metavar="TASK", multiple=True, help="Reuse this task even if its code changes. Repeatable.")
@@ -36,12 +36,14 @@ _NO_RECOVERY = {"recover": None, "reuse": (), "rerun": (), "reuse_unchanged": Fa
 @cap_option
 @run_options
 def dev(arguments: tuple[str, ...], manual: bool, **values: Any) -> None:
-    """Run a task, and whenever you save its code, rerun the steps that the edit affects.
+    """Run a task, and whenever you save its code, rerun the steps that the edit affects. Or serve an app, show its log,
+    and deploy it again at each save.
 
     Each round continues the last run, as `wingbeat run --recover` does. A save during a run waits for its end. It takes
     the options of `flyte run` before FILE, except --name and those for local runs.
 
-    Keys: r or Enter runs again, f runs everything afresh, a aborts the run, and q or Ctrl-C quits without aborting it.
+    Keys: r or Enter runs again, f runs everything afresh, a aborts the run, d debugs a failure, and q or Ctrl-C
+    quits without aborting a run or stopping the app.
     """
     from wingbeat.cli.dev_loop.keyboard import Keyboard
     from wingbeat.cli.dev_loop.loop import DevLoop
@@ -58,7 +60,7 @@ def dev(arguments: tuple[str, ...], manual: bool, **values: Any) -> None:
         problem = "is not a Python file" if file.exists() else "does not exist"
         raise CliError(f"{file} {problem}", command("wingbeat", "dev", "--help"), EXIT_USAGE)
     if len(arguments) == 1:
-        raise CliError("name a task to run", command("wingbeat", "run", file, "--help"), EXIT_USAGE)
+        raise CliError("name a task to run, or an app to serve", command("wingbeat", "run", file, "--help"), EXIT_USAGE)
     if arguments[-1] == "--help":
         assert run.callback
         run.callback(arguments, as_json=False, dry_run=False, **values | _NO_RECOVERY)

@@ -22,10 +22,11 @@ _SECTIONS = {
     },
     "Runs and apps": {
         "run": "Run a task, and follow it to its result.",
-        "dev": "Run a task, and after each save rerun the affected steps.",
+        "dev": "After each save, rerun the affected steps or redeploy an app.",
         "watch": "Follow a run, with the output of all its tasks.",
         "runs": "List runs.",
         "why": "Explain why a run failed, or what it is waiting for.",
+        "debug": "Open pdb at the line where a run failed.",
         "pause": "Stop starting the actions of a run, a queue or the server.",
         "resume": "Lift a pause.",
         "triggers": "List triggers, and their late or missed ticks.",

@@ -65,6 +65,7 @@ from wingbeat.control.workflow.dataproxy import DataProxyApi, Links
 from wingbeat.control.workflow.endings import Aborts, Signals
 from wingbeat.control.workflow.enqueue import Enqueuer
 from wingbeat.control.workflow.feed import Feed
+from wingbeat.control.workflow.prompts import Prompts
 from wingbeat.control.workflow.run_logs import RunLogsApi
 from wingbeat.control.workflow.runs import RunApi
 from wingbeat.control.workflow.submit import Submission
@@ -127,6 +128,7 @@ class ControlPlane:
         )
         self.aborts = Aborts(store, records, masks)
         self.signals = Signals(store, records)
+        self.prompts = Prompts(records)
         self.callbacks = Callbacks(
             self.signals,
             records,
@@ -214,7 +216,7 @@ class ControlPlane:
                 ActionsApi(enqueuer, self.watches, self.aborts, self.signals, records, user),
             ),
             (QueueServiceASGIApplication, QueueApi(enqueuer, self.aborts, user)),
-            (StateServiceASGIApplication, StateApi(self.watches, db, enqueuer, masks)),
+            (StateServiceASGIApplication, StateApi(self.watches, db, enqueuer, masks, self.prompts)),
             (TaskServiceASGIApplication, tasks),
             (TriggerServiceASGIApplication, triggers),
             (ProjectServiceASGIApplication, ProjectApi(db, self.projects)),

@@ -25,6 +25,8 @@ class Fact(enum.StrEnum):
     """From the name of a task to how many of its calls the plan expected to be reused and to run, as REUSED,RUN."""
     ASKS_AGAIN = "asks-again"
     """The actions whose replay hooks repeat a question if a trace runs before its answer. The value is empty."""
+    DEBUGGED = "debugged"
+    """The actions in whose process a debugger has run a command. The value is empty."""
 
 
 RunFacts = dict[tuple[str, str], set[str]]

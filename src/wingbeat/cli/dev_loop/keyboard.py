@@ -9,7 +9,8 @@ import termios
 import tty
 from typing import Any
 
-STDIN = 0
+from wingbeat.cli.terminal import STDIN, in_background
+
 ENTER = "\n"
 _ESCAPE_SEQUENCE = re.compile(rb"\x1b(\[[0-?]*[ -/]*[@-~]|O?.)?", re.DOTALL)
 
@@ -24,7 +25,7 @@ class Keyboard:
 
     def listen(self) -> bool:
         """Whether keys can be read now. A background job that touched the terminal would be stopped."""
-        if self._saved is None and self.is_present and not _in_background():
+        if self._saved is None and self.is_present and not in_background():
             with contextlib.suppress(termios.error):
                 self._saved = termios.tcgetattr(STDIN)
                 tty.setcbreak(STDIN, termios.TCSANOW)
@@ -50,11 +51,4 @@ class Keyboard:
         if typed in (b"\n", b"\r"):
             return ENTER
         keys = _ESCAPE_SEQUENCE.sub(b"", typed).decode(errors="replace").strip().lower()
-        return keys if set(keys) <= set("rfaq") else ""
-
-
-def _in_background() -> bool:
-    try:
-        return os.tcgetpgrp(STDIN) != os.getpgrp()
-    except OSError:  # It is not the controlling terminal, so there is no job control.
-        return False
+        return keys if set(keys) <= set("rfadq") else ""

@@ -13,12 +13,26 @@ from multiprocessing.connection import Connection as Channel
 from pathlib import Path
 from typing import NamedTuple
 
+from wingbeat.cli.dev_loop.app_monitor import AppMonitor
 from wingbeat.cli.dev_loop.files import POLL_SECONDS, WatchedFiles
-from wingbeat.cli.dev_loop.keyboard import ENTER, STDIN, Keyboard
-from wingbeat.cli.dev_loop.process import Began, Bundled, Ended, Exited, Following, Loaded, Order, RoundProcess, Used
+from wingbeat.cli.dev_loop.keyboard import ENTER, Keyboard
+from wingbeat.cli.dev_loop.process import (
+    Began,
+    Bundled,
+    Deployed,
+    Ended,
+    Exited,
+    Failure,
+    Following,
+    Loaded,
+    Order,
+    Prompting,
+    RoundProcess,
+    Used,
+)
 from wingbeat.cli.dev_loop.restart import Handover, Surroundings
-from wingbeat.cli.dev_loop.round import RoundSession, Workflow
-from wingbeat.cli.terminal import echo, style
+from wingbeat.cli.dev_loop.round import PostMortem, RoundSession, Workflow
+from wingbeat.cli.terminal import STDIN, echo, style
 from wingbeat.common.text import safe
 
 SETTLE_SECONDS = 0.3
@@ -64,6 +78,8 @@ class DevLoop:
         self._surroundings = Surroundings.find(workflow.values)
         self._process: RoundProcess | None = None
         """The current round, or between rounds the next one."""
+        self._monitor: tuple[Deployed, RoundProcess] | None = None
+        """The app of the last deployment, and the process that shows its log."""
         self._exiting: list[RoundProcess] = []
         self._signals, self._signal_writer = os.pipe()
 
@@ -78,8 +94,12 @@ class DevLoop:
                     self._source, self._afresh = "", True
                 self._restart_if_outdated()
                 ended = self._play(trigger.reason)
-                self._idle(ended)
+                if ended.deployed:
+                    self._monitor_app(ended.deployed)
+                while failure := self._idle(ended):
+                    self._debug(failure)
         except _Quit as request:
+            self._leave_app()
             return request.code
         finally:
             self._clean_up()
@@ -104,9 +124,34 @@ class DevLoop:
         self._files.end_round()
         return ended
 
+    def _debug(self, failure: Failure) -> None:
+        """Its run is no round, so the next round does not recover it."""
+        source, afresh = self._source, self._afresh
+        self._let_go()
+        self._keyboard.release()
+        self._process = RoundProcess(lambda channel: PostMortem(self._workflow, channel, failure).execute(afresh=False))
+        self._attend(self._process, is_replaceable=False)
+        self._let_go()
+        self._source, self._afresh = source, afresh
+
+    def _monitor_app(self, deployed: Deployed) -> None:
+        if self._monitor and self._monitor[0].app == deployed.app and not self._monitor[1].has_exited():
+            self._monitor[1].send("deployed")
+            return
+        self._leave_app()
+        self._monitor = deployed, RoundProcess(lambda channel: AppMonitor(self._workflow.values, deployed).run(channel))
+
+    def _leave_app(self) -> None:
+        if self._monitor:
+            (deployed, process), self._monitor = self._monitor, None
+            process.close()
+            self._exiting.append(process)
+            with contextlib.suppress(OSError):  # The terminal is gone.
+                echo(safe(f"The app {deployed.app['name']} stays deployed. Stop it with: {deployed.stop}"))
+
     def _attend(self, process: RoundProcess, *, is_replaceable: bool) -> Ended | None:
         """Until the round ends. None if it gave up its head start."""
-        is_following = has_announced = False
+        is_following = is_prompting = has_announced = False
         slow_at = time.monotonic() + SLOW_LOAD_SECONDS
         while True:
             match process.receive():
@@ -122,6 +167,10 @@ class DevLoop:
                     is_following = True
                     if not is_build:
                         self._source, self._afresh = run, False
+                case Prompting(is_prompting):
+                    if is_prompting:
+                        self._keyboard.release()
+                        process.send(Order.PROMPT)
                 case Ended() as ended:
                     return ended
                 case Exited(code):
@@ -132,10 +181,10 @@ class DevLoop:
                     echo(f"The process of this round {how}.", err=True)
                     return Ended()
                 case None:
-                    for key in self._wait(process, takes_keys=is_following):
+                    for key in self._wait(process, takes_keys=is_following and not is_prompting):
                         if key == "a":
                             process.send(Order.ABORT)
-                    if is_following and not has_announced:
+                    if is_following and not (has_announced or is_prompting):
                         has_announced = self._announce_next_round(process)
                     if not is_following and time.monotonic() > slow_at:
                         slow_at = float("inf")
@@ -148,34 +197,38 @@ class DevLoop:
             return True
         return False
 
-    def _idle(self, ended: Ended) -> None:
-        """Until there is a trigger."""
+    def _idle(self, ended: Ended) -> Failure | None:
+        """Until there is a trigger, or the user wants to debug the failure that is returned."""
         outputs = []
         if not self._manual:
-            outputs = self._files.possible_outputs()
+            outputs = [] if self._monitor else self._files.possible_outputs()
             self._files.accept(outputs)
             self._trigger = self._trigger or self._find_change(ended)
         if self._trigger:
-            return
+            return None
         self._keyboard.listen()
         if outputs and not self._files.knows_inputs:
             advice = " To use it, press r." if self._keyboard.is_present else ""
             echo(safe(f"Not rerunning for {_names(outputs)}: changed during the run, perhaps by a task.{advice}"))
         waiting = "Waiting for a key." if self._manual else "Waiting for a save."
-        keys = " r: run again, f: run all afresh, a: abort, q: quit" if self._keyboard.is_present else ""
-        echo(style(waiting + keys, dim=True))
+        keys = "r: deploy again, q: quit" if self._monitor else "r: run again, f: run all afresh, a: abort, q: quit"
+        if ended.failure:
+            keys = safe(f"d: debug {ended.failure.task}, {keys}")
+        echo(style(f"{waiting} {keys}" if self._keyboard.is_present else waiting, dim=True))
         self._fork(early=True)
         if outputs:
             time.sleep(SETTLE_SECONDS)
             self._files.accept(outputs)
         has_noticed = False
         while not self._trigger:
-            self._wait(None, takes_keys=True)
+            if "d" in self._wait(None, takes_keys=True) and ended.failure and not self._trigger:
+                return ended.failure
             if not self._manual:
                 self._trigger = self._trigger or self._find_change(ended)
             elif not (has_noticed or self._trigger) and (changed := self._files.changed()):
                 has_noticed = True
                 echo(style(safe(f"{_names(changed)} changed. Press r to run."), dim=True))
+        return None
 
     def _find_change(self, ended: Ended) -> _Trigger | None:
         if self._surroundings.now() != self._surroundings:
@@ -265,6 +318,9 @@ class DevLoop:
     def _clean_up(self) -> None:
         self._keyboard.release()
         self._let_go()
+        if self._monitor:
+            self._monitor[1].close()
+            self._exiting.append(self._monitor[1])
         while self._exiting:
             self._exiting.pop().join()
         _show_cursor()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import datetime as dt
 import enum
 import os
 import signal
@@ -13,7 +14,7 @@ import traceback
 from collections.abc import Callable
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import ClassVar, NamedTuple, NoReturn
 
 from wingbeat.cli.dev_loop.files import FileVersion
 
@@ -26,6 +27,8 @@ class Order(enum.Enum):
 
     START = enum.auto()
     ABORT = enum.auto()
+    PROMPT = enum.auto()
+    """The answer to `Prompting`: the loop has released the keyboard."""
 
 
 class Began(NamedTuple):
@@ -55,10 +58,36 @@ class Used(NamedTuple):
     complete: bool
 
 
+class Prompting(NamedTuple):
+    """A debugger needs the keyboard, or has finished with it."""
+
+    active: bool
+
+
+class Failure(NamedTuple):
+    """A call that can be debugged."""
+
+    project: str
+    domain: str
+    run: str
+    action: str
+    task: str
+
+
+class Deployed(NamedTuple):
+    app: dict[str, str]
+    since: dt.datetime
+    """Just before the deployment."""
+    stop: str
+    """The command that stops the app."""
+
+
 class Ended(NamedTuple):
     succeeded: bool = False
     keeps_source: bool = False
     """Whether the next round should recover the same run as this one did."""
+    failure: Failure | None = None
+    deployed: Deployed | None = None
 
 
 class Exited(NamedTuple):
@@ -67,21 +96,25 @@ class Exited(NamedTuple):
     code: int
 
 
-RoundEvent = Began | Loaded | Bundled | Following | Used | Ended | Exited
+RoundEvent = Began | Loaded | Bundled | Following | Prompting | Used | Ended | Exited
 
 
 class RoundProcess:
-    """A fork that calls `main` with its end of the channel, and never returns to the loop's code. Only one channel is
-    open at a time, so no other fork holds the loop's end, and closing it always reaches the round."""
+    """A fork that calls `main` with its end of the channel, and never returns to the loop's code. No fork keeps the
+    loop's end of any channel, so closing that always reaches the round."""
+
+    _open: ClassVar[set[Connection]] = set()
 
     def __init__(self, main: Callable[[Connection], None]) -> None:
         self._channel, theirs = Pipe()
+        self._open.add(self._channel)
         self._code: int | None = None
         sys.stdout.flush()
         sys.stderr.flush()
         self._pid = os.fork()
         if self._pid == 0:
-            self._channel.close()
+            for channel in self._open:
+                channel.close()
             _run_and_exit(main, theirs)
         theirs.close()
 
@@ -105,6 +138,7 @@ class RoundProcess:
 
     def close(self) -> None:
         """The round detaches from its run, if any, and exits."""
+        self._open.discard(self._channel)
         self._channel.close()
 
     def has_exited(self) -> bool:

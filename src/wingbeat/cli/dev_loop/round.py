@@ -3,31 +3,37 @@
 from __future__ import annotations
 
 import contextlib
+import datetime as dt
 import os
 import signal
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from multiprocessing.connection import Connection as Channel
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from wingbeat.cli.debug import post_mortem
 from wingbeat.cli.dev_loop.files import matches_of, version_of
 from wingbeat.cli.dev_loop.imports import HeadStart, absolute, intercept_modules
 from wingbeat.cli.dev_loop.process import (
     EXIT_SECONDS,
     Began,
     Bundled,
+    Deployed,
     Ended,
+    Failure,
     Following,
     Loaded,
     Order,
+    Prompting,
     RoundEvent,
     Used,
 )
 from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Connection, Run
+from wingbeat.cli.following.debugger import has_terminal
 from wingbeat.cli.recovery import recovery_labels
 from wingbeat.cli.run import (
     RunSession,
@@ -81,6 +87,7 @@ class RoundSession(RunSession):
         self._pid = os.getpid()
         self._sending = threading.Lock()
         self._may_start = threading.Event()
+        self._may_prompt = threading.Event()
         self._has_ended = False
         self._tree = Tree()
 
@@ -115,7 +122,11 @@ class RoundSession(RunSession):
                 self._source, values["reuse"], values["rerun"], reuse_unchanged=values["reuse_unchanged"]
             )
         printer = plan_printer(connection, values, dry_run=False) if labels else None
-        result = launch(self, connection, labels, values, arguments, printer)
+        resident.intercept_app(arguments[1], self._deploy)
+        try:
+            result = launch(self, connection, labels, values, arguments, printer)
+        except resident.AppHandled as handled:
+            return Ended(succeeded=True, deployed=handled.result())
         if isinstance(result, launcher.Failed):
             raise not_started(connection, result)
         if not isinstance(result, launcher.Submitted):
@@ -132,7 +143,22 @@ class RoundSession(RunSession):
             return Ended(succeeded=True)
         # A recovery searches only the last few runs of a chain, so one that computed nothing must not lengthen it.
         calls = (node for node in self._tree.nodes.values() if node.id != ROOT)
-        return Ended(keeps_source=bool(self._source) and all(node.state == "reused" for node in calls))
+        ended = Ended(keeps_source=bool(self._source) and all(node.state == "reused" for node in calls))
+        if (call := ending.debuggable(outcome)) and has_terminal():
+            return ended._replace(failure=Failure(run.project, run.domain, run.name, call["action"], call["task"]))
+        return ended
+
+    def _deploy(self, deploy: Callable[[], dict[str, str]]) -> Deployed:
+        """Raises CliError."""
+        server, (_, name, *inputs) = self._connection.server, self._workflow.arguments
+        if inputs:
+            raise CliError(f"{name} is an app, which takes no inputs; remove {inputs[0]}", "", EXIT_USAGE)
+        since = dt.datetime.now(dt.UTC)
+        try:
+            app = deploy()
+        except Exception as error:
+            raise CliError(server.adapted(f"the app was not deployed: {error}"), "") from None
+        return Deployed(app, since, server.command("wingbeat", "apps", "stop", server.name(app)))
 
     def _connect(self) -> None:
         values = self._workflow.values
@@ -192,6 +218,16 @@ class RoundSession(RunSession):
         self._tree = follower.tree
         self._report(Following(run.name, self._is_build))
 
+    @contextlib.contextmanager
+    def _terminal(self) -> Iterator[None]:
+        self._may_prompt.clear()
+        self._report(Prompting(True))
+        try:
+            self._may_prompt.wait()
+            yield
+        finally:
+            self._report(Prompting(False))
+
     def _report(self, event: RoundEvent) -> None:
         if os.getpid() == self._pid:  # The user's file may fork.
             with self._sending, contextlib.suppress(OSError):
@@ -204,6 +240,8 @@ class RoundSession(RunSession):
                 match self._channel.recv():
                     case Order.START:
                         self._may_start.set()
+                    case Order.PROMPT:
+                        self._may_prompt.set()
                     case Order.ABORT:
                         self._abort()
                     case str(text):
@@ -230,6 +268,19 @@ class RoundSession(RunSession):
                 run.connection.server.post("/flyteidl2.workflow.RunService/AbortRun", request)
             except CliError as error:
                 self._say(f"The run was not aborted: {error.message}")
+
+
+class PostMortem(RoundSession):
+    """The key `d`. It loads none of the user's code: the call is repeated with that of its run."""
+
+    def __init__(self, workflow: Workflow, channel: Channel, failure: Failure) -> None:
+        super().__init__(workflow, channel, "", early=False)
+        self._failure = failure
+
+    def _run(self) -> Ended:
+        project, domain, name, action, _ = self._failure
+        post_mortem(self, Run(Connection(self._workflow.values), name, project, domain), action)
+        return Ended()
 
 
 def _show_ending(run: Run, outcome: Outcome, plan: Plan | None) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +21,8 @@ from wingbeat.sdk.text.advice import adapted
 if TYPE_CHECKING:
     from wingbeat.server.api.outcome import Outcome
 
+_OF_DEBUGGER = re.compile("NoTerminal|DebuggerQuit|BdbQuit")
+
 
 def details(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> list[list[str]]:
     """Paragraphs: the outputs, or the failures and the command to continue."""
@@ -35,6 +38,13 @@ def details(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> list[list[st
         advice += f" (replace {MASK} by the secret):" if outcome.get("secret_options") and MASK in line else ":"
         paragraphs.append([style(advice, bold=True), f"  {line}"])
     return [each for each in paragraphs if each]
+
+
+def debuggable(outcome: Outcome) -> FailedTask | None:
+    """The first failure that is an exception in a task's code, and did not come from the debugger."""
+    return next(
+        (each for each in outcome["failures"] if is_in_code(each) and not _OF_DEBUGGER.match(each["error"])), None
+    )
 
 
 def _continuation(run: Run, outcome: Outcome, own: Sequence[str]) -> str:

@@ -18,8 +18,9 @@ import click
 from wingbeat.cli.errors import EXIT_FAILED
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Run
+from wingbeat.cli.following.debugger import Debugger, has_terminal
 from wingbeat.cli.following.history import remember
-from wingbeat.cli.terminal import echo
+from wingbeat.cli.terminal import echo, style
 from wingbeat.common.text import safe
 from wingbeat.sdk.client.following.build_log import ShortBuildView
 from wingbeat.sdk.client.following.follower import Follower, View, make_view
@@ -48,6 +49,8 @@ class Session:
         self._view: View | None = None
         self._one_view = threading.Lock()
         self._signal = signal.SIGINT
+        self.has_debugged = False
+        """Whether the last run has shown a debugger's prompt."""
         if isinstance(sys.stdout, io.TextIOWrapper):
             sys.stdout.reconfigure(errors="replace", line_buffering=True)
         if as_json:
@@ -102,8 +105,12 @@ class Session:
                     remember(run, follower.tree.root.action["created"], own)
                 if link:
                     threading.Thread(target=lambda: view.say(safe(f"Debugger: {link()}")), daemon=True).start()
+                debugger = Debugger(run, follower, view, self._terminal)
                 while not follower.finished:
                     follower.step()
+                    if follower.is_stopped and not is_build:
+                        debugger.attend()
+                self.has_debugged = debugger.has_prompted
                 if short.omitted:
                     watch = run.selection.command("wingbeat", "watch", run.name)
                     view.say(safe(f"Left out {plural(short.omitted, 'line')} about packages. See all with: {watch}"))
@@ -116,10 +123,18 @@ class Session:
     def _on_follow(self, run: Run, follower: Follower) -> None:
         """For subclasses: called before anything of a run or image build is shown."""
 
+    @contextmanager
+    def _terminal(self) -> Iterator[None]:
+        """For subclasses: a debugger reads the keyboard meanwhile."""
+        yield
+
     def end(self, run: Run, outcome: Outcome, own: Sequence[str] = (), plan: dict[str, Any] | None = None) -> NoReturn:
         for paragraph in [reuse_lines(run), [ending.headline(run, outcome)], *ending.details(run, outcome, own)]:
             if paragraph:
                 echo("\n".join(["", *paragraph]))
+        if has_terminal() and ending.debuggable(outcome):
+            debug = run.selection.command("wingbeat", "debug", run.name)
+            echo(f"{style('Or open the debugger at the failing line:', bold=True)}\n  {safe(debug)}")
         result = {} if self._result is None else ending.as_json(run, outcome, own)
         if plan is not None:
             result["plan"] = plan

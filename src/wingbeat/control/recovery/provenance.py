@@ -108,6 +108,8 @@ class Provenance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     failed_call: str = ""
     has_answer: bool = False
     has_cache_hit: bool = False
+    debugged: str = ""
+    """The name of a task in whose process a debugger has run a command."""
     observed: Observation | None = None
     """None unless all of its tasks have a complete record."""
 
@@ -145,6 +147,7 @@ class _Union:
     failed_call: str = ""
     has_answer: bool = False
     has_cache_hit: bool = False
+    debugged: str = ""
     observations: list[Observation | None] = field(default_factory=list)
 
     def add(self, other: Provenance) -> None:
@@ -160,6 +163,7 @@ class _Union:
         self.failed_call = self.failed_call or other.failed_call
         self.has_answer |= other.has_answer
         self.has_cache_hit |= other.has_cache_hit
+        self.debugged = self.debugged or other.debugged
 
     def of(self, own: Provenance) -> Provenance:
         observations = [each for each in self.observations if each is not None]
@@ -176,6 +180,7 @@ class _Union:
             failed_call=self.failed_call,
             has_answer=self.has_answer,
             has_cache_hit=self.has_cache_hit,
+            debugged=self.debugged,
             observed=combined(observations) if len(observations) == len(self.observations) > 0 else None,
         )
 
@@ -260,7 +265,7 @@ class Provenances:
     async def _finish(self, union: _Union, task: ActionRecord, tree: _Tree, call: ActionRecord) -> Provenance:
         spec = await self._specs.of(task)
         if tree.root is None or not spec:
-            return _unrecorded(task.id.run_id)
+            return replace(_unrecorded(task.id.run_id), debugged=union.debugged)
         plan = plan_of(tree.root.run_spec)
         given = {name: ",".join(each) for (kind, name), each in tree.facts.items() if kind == Fact.SERVER_VARIABLE}
         own = Provenance(
@@ -268,7 +273,7 @@ class Provenances:
         )
         if Read.CONTEXT in union.reads:
             if (inputs := await self._digests.read(call.input_uri)) is None:
-                return _lacks_inputs(call)
+                return replace(_lacks_inputs(call), debugged=union.debugged)
             own = replace(own, context=context_digest(inputs))
         return union.of(own)
 
@@ -308,6 +313,8 @@ class Provenances:
             await self._add_started(union, task, _started(tree, task.id.action), _started(tree, ""), depth)
 
     async def _add_own(self, union: _Union, task: ActionRecord, tree: _Tree) -> None:
+        if (Fact.DEBUGGED, task.id.action) in tree.facts:
+            union.debugged = union.debugged or task.name
         spec = await self._specs.of(task)
         code = code_of(spec)
         record = await self.observations.read(task, DEPENDENCIES_FILE) if code.is_python else b""

@@ -1,7 +1,8 @@
 """The rule that decides whether an earlier result may be used. It is pure.
 
-A result is reused only if its call succeeded; its code, inputs and environment are equal; its files are whole and
-unchanged; no call below it had failed; and no call that it waited for has run again. A missing fact counts as changed.
+A result is reused only if its call succeeded without a debugger; its code, inputs and environment are equal; its
+files are whole and unchanged; no call below it had failed; and no call that it waited for has run again. A missing fact
+counts as changed.
 
 For a call that was observed, its files are all those that it used, and a call that has run again counts only if it has
 changed one of them, or if both have used the network.
@@ -29,6 +30,8 @@ from wingbeat.sdk.filesystem.states import MISSING, UNKNOWN
 
 class Cause(enum.Enum):
     FAILURE = enum.auto()
+    DEBUGGED = enum.auto()
+    """The user may have changed variables. No option waives it."""
     REQUEST = enum.auto()
     INPUTS = enum.auto()
     MISSING = enum.auto()
@@ -141,6 +144,8 @@ def _reasons(facts: Facts) -> Iterator[RunReason]:
     """Here and below, a reason without a text is none."""
     if facts.failed_in:
         yield RunReason(Cause.FAILURE, f"it did not succeed in run {facts.failed_in}")
+    if facts.comparison and (name := facts.comparison[0].debugged):
+        yield RunReason(Cause.DEBUGGED, f"`{name}` ran under the debugger")
     yield RunReason(Cause.REQUEST, facts.request)
     yield RunReason(Cause.INPUTS, facts.other_inputs)
     if facts.comparison:

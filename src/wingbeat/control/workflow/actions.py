@@ -33,6 +33,7 @@ from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.workflow.differences import record_difference, report_in
 from wingbeat.control.workflow.endings import CANCELLED, Aborts, Signals
 from wingbeat.control.workflow.enqueue import Enqueuer
+from wingbeat.control.workflow.prompts import Prompts
 from wingbeat.control.workflow.watches import Watches
 from wingbeat.database import Database, Records
 from wingbeat.execution.fields import carry_over
@@ -120,7 +121,7 @@ class QueueApi(QueueService):  # type: ignore[misc]
 
 
 class StateApi(StateService):  # type: ignore[misc]
-    """The watch. No SDK writes states; the only ones that are accepted come from a task's replay hooks."""
+    """The watch. No SDK writes states; the only ones that are accepted come from a task's hooks."""
 
     def __init__(
         self,
@@ -128,7 +129,9 @@ class StateApi(StateService):  # type: ignore[misc]
         db: Database | None = None,
         enqueuer: Enqueuer | None = None,
         masks: RunMasks | None = None,
+        prompts: Prompts | None = None,
     ) -> None:
+        self._prompts = prompts
         self._masks = masks
         self._enqueuer = enqueuer
         self._watches = watches
@@ -138,6 +141,8 @@ class StateApi(StateService):  # type: ignore[misc]
         if self._enqueuer is not None and (reuse := request_in(request.state)) is not None:
             reply = await self._enqueuer.reuse_trace(wire.action_id(request.action_id), reuse)
             return PutResponse(action_id=request.action_id, status={"message": msgspec.json.encode(reply).decode()})
+        if self._prompts and (text := await self._prompts.take_state(wire.action_id(request.action_id), request.state)):
+            return PutResponse(action_id=request.action_id, status={"message": text})
         if self._db is None or (report := report_in(request.state)) is None:
             return await super().put(request, ctx)
         id = wire.action_id(request.action_id)

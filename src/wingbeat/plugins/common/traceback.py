@@ -8,7 +8,9 @@ from collections.abc import Sequence
 HEADER = "Traceback (most recent call last):"
 SEARCHED_LINES = 400
 MAX_LINES = 80
-_SDK_FRAME = re.compile(r'\s+File "[^"]*(?:/site-packages/flyte/|wingbeat[/.]sdk[/.])[^"]*", line ')
+_SDK_FRAME = re.compile(
+    r'\s+File "[^"]*(?:/site-packages/flyte/|wingbeat[/.]sdk[/.]|/python3\.\d+/(?:[bp]db|cmd)\.py)[^"]*", line '
+)
 _FRAME = re.compile(r'\s+File "')
 _WORK = re.compile(r'(\s+File ")(?:[^"]*/work|/home/flyte(?=/\./))/(?:\./)*')
 _GROUP_HEADER = f"  + Exception Group {HEADER}"

@@ -17,4 +17,5 @@ See docs/decisions/0031-replay.md.
   what each call has waited for.
 - `monitor.py` stops a replay that differs, and `differences.py` fails the task or reports it.
 - `suspension.py` and `idleness.py` end a process that only waits.
+- `debugger.py` relays `pdb` to a terminal, and keeps debugged results from being reused.
 """

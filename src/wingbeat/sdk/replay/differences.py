@@ -32,6 +32,17 @@ def action_id(action: Any, name: str = "") -> Any:
     return ids.ActionIdentifier(run=run, name=name or action.name)
 
 
+async def put_state(controller: Any, action: Any, state: dict[str, Any]) -> Any:
+    """Send a state of the action to the server, once."""
+    request = import_module("flyteidl2.workflow.state_service_pb2").PutRequest
+    message = request(action_id=action_id(action), state=json.dumps(state))
+
+    async def put() -> Any:
+        return await controller._state_service.put(message)
+
+    return await controller._run_coroutine_in_controller_thread(put())
+
+
 def ways_on(action: Any) -> str:
     """How to continue after a refused relaunch of the SDK's `ActionID`."""
     return (
@@ -120,14 +131,7 @@ class Differences:
             self._send_later(message)
 
     async def put(self, state: dict[str, Any]) -> Any:
-        """Send a state of the action to the server, once."""
-        request = import_module("flyteidl2.workflow.state_service_pb2").PutRequest
-        message = request(action_id=action_id(self._action), state=json.dumps(state))
-
-        async def put() -> Any:
-            return await self._controller._state_service.put(message)
-
-        return await self._controller._run_coroutine_in_controller_thread(put())
+        return await put_state(self._controller, self._action, state)
 
     async def flush(self) -> None:
         if self.sending:

@@ -51,6 +51,7 @@ from .branches import current, current_launch, hidden, refuse_leftover
 from .branches import install as install_branches
 from .comparison import decode
 from .contract import LAUNCH_VARIABLE, NUMBER_KEY, POSITION_KEY
+from .debugger import install as install_debugger
 from .differences import MISMATCH_CODE, ways_on
 from .generators import is_generator
 from .idleness import adopt_orphans
@@ -500,6 +501,7 @@ def install() -> str:
             _install_optional()
             install_branches()
             install_timers()
+            install_debugger()
         if not install_termination():  # Last, so that these hooks enclose ours.
             install_local_outputs()
         install_dependencies()

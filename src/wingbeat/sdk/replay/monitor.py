@@ -6,6 +6,7 @@ import contextvars
 import threading
 import time
 
+from .debugger import PROCESS
 from .history import BRANCH_PREFIX, END, TIMER_PREFIX
 from .launch import Launch
 from .suspension import CONFIRMATIONS, QUICK_POLL, Suspension, Waiting
@@ -67,7 +68,7 @@ class Monitor:
         with sequencer.lock:
             if not sequencer.missing or sequencer.in_progress or launch.differences.error:
                 return
-            changes, quiet = sequencer.changes, time.monotonic() - sequencer.changed_at
+            changes, quiet = sequencer.changes, time.monotonic() - max(sequencer.changed_at, PROCESS.stopped_at)
             kind, name = next(iter(sequencer.missing))
             if quiet < QUICK_POLL or (kind == END and name in sequencer.open):
                 return

@@ -42,6 +42,7 @@ from typing import Any
 
 from ..filesystem.free_space import FreeSpace
 from ..needs import unmet
+from ..replay.debugger import PROCESS
 from ..replay.hooks import enable as enable_replay
 from ..replay.hooks import install as install_hooks
 from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
@@ -182,7 +183,7 @@ class Worker(TaskRunner):
         self.changed(run)
 
     def is_stale_for(self, run_name: str) -> bool:
-        if run_name != self.last_run and not self.started_stale and IMPORTS.is_stale():
+        if run_name != self.last_run and (PROCESS.is_debugged or (not self.started_stale and IMPORTS.is_stale())):
             return True
         self.last_run = run_name
         return False

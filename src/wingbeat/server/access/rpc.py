@@ -13,7 +13,7 @@ from wingbeat.auth.rules import RPC_RULES, Rule, describe, project_of
 from wingbeat.server.access.connection import current_client
 
 _BULK = frozenset({"CreateUploadLocation", "UploadInputs", "ReportActions"})
-_BULK_OF_TASKS = _BULK | {"Enqueue", "EnqueueAction", "Update"}
+_BULK_OF_TASKS = _BULK | {"Enqueue", "EnqueueAction", "Update", "Put"}
 """Audited only when denied: there is one per file or action, and the run that they belong to is audited."""
 _LARGE_BYTES = 64 * 1024
 

@@ -99,6 +99,7 @@ def start_console(
         slurm_jobs=host.slurm_jobs,
         feed=control.feed,
         provenances=control.provenances,
+        prompts=control.prompts,
     )
     return [
         *routes.PAGES.bind(pages),
@@ -106,6 +107,7 @@ def start_console(
         *routes.APPS.bind(apps),
         *routes.PRUNE.bind(retention),
         *routes.DEBUGGER.bind(Debugger(host.editors, apps, host.expose_editor)),
+        *routes.PROMPTS.bind(control.prompts),
         *routes.BACKFILLS.bind(Backfills(database)),
         *routes.PAUSES.bind(pauses),
         *routes.RECOVERY.bind(RecoveryPlans(database, control.submission, locations, control.masks)),

@@ -32,6 +32,8 @@ def advice_for(error: ErrorInfo) -> str:
             own = "bundle it with --copy-style all"
         # A module's name is often not its package's, so none is suggested.
         return f"Add its package to the task's image with .with_pip_packages(...); if it is your own code, {own}"
+    if error.code == "BdbQuit":
+        return "For a prompt, call breakpoint() inside a task, and use `wingbeat run` or `wingbeat dev` in a terminal"
     if _misses_bundled_file(error):
         return "If that is a file of your project, add it to the code bundle with TaskEnvironment(include=[...])"
     return ""

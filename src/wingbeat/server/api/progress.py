@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Iterator, Sequence
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.rpc.names import missing_action
@@ -48,11 +48,13 @@ class ActionProgress(ActionState):
 
 
 class Progress(TypedDict):
-    """Pass `cursor` to get the next page, and after the last page the actions that have changed."""
+    """Pass `cursor` to get the next page, and after the last page the actions that have changed. `stopped` says that a
+    task waits at a debugger's prompt."""
 
     actions: list[ActionProgress]
     cursor: str
     more: bool
+    stopped: NotRequired[bool]
 
 
 async def progress(db: Database, records: Records, feed: Feed | None, query: ProgressQuery) -> Progress:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 from types import NoneType
-from typing import NotRequired, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 import msgspec
 
@@ -35,7 +35,8 @@ from wingbeat.control.workflow.pauses import (
     pauses_of,
     visible_pauses,
 )
-from wingbeat.database import Database, DatabaseUnavailable, Records
+from wingbeat.control.workflow.prompts import OpenPrompt, Prompts, TerminalRequest
+from wingbeat.database import Database, DatabaseUnavailable, RecordNotFound, Records
 from wingbeat.resources import ActionRecord, RunId
 from wingbeat.resources.requirements import RequirementsRequest, Shortage
 from wingbeat.resources.reuse import RecoveryPlan, RecoveryReport
@@ -98,6 +99,7 @@ from wingbeat.storage import Storage, StorageUnavailable
 from wingbeat.stores import Store, Unavailable
 
 _REFUSALS = {ControlError: 409, DatabaseUnavailable: 503, StorageUnavailable: 503, Unavailable: 503}
+_PromptOrNone: Any = OpenPrompt | None
 
 
 class Session(TypedDict):
@@ -136,6 +138,7 @@ class Console:
     slurm_jobs: Callable[[], list[Job]] = list
     feed: Feed | None = None
     provenances: Provenances | None = None
+    prompts: Prompts | None = None
 
     @cached_property
     def code_viewer(self) -> CodeViewer:
@@ -173,7 +176,10 @@ class Console:
         return await action.explain(self.records, query, self.holds)
 
     async def progress(self, query: q.ProgressQuery) -> Progress:
-        return await progress(self.db, self.records, self.feed, query)
+        found = await progress(self.db, self.records, self.feed, query)
+        if self.prompts and self.prompts.is_stopped(query.action_id.run_id):
+            found["stopped"] = True
+        return found
 
     async def cache_miss(self, query: q.ActionQuery) -> CacheMiss:
         return await explain_miss(self.db, self.storage, self.masks, query)
@@ -314,6 +320,9 @@ REQUIREMENTS = Routes[RequirementCheck]("/wingbeat/requirements", command_errors
 REQUIREMENTS.json(
     POST, "", runner("project"), RequirementsRequest, list[Shortage], RequirementCheck.shortages, audited=False
 )
+
+PROMPTS = Routes[Prompts]("/wingbeat/debugger", command_errors({Denied: 403, RecordNotFound: 404, **_REFUSALS}))
+PROMPTS.json(POST, "", runner("project"), TerminalRequest, _PromptOrNone, Prompts.exchange, audited=False)
 
 FORMS = Routes[None]("/wingbeat/forms", command_errors({InvalidRequest: 400}))
 FORMS.json(POST, "/open", AUTHENTICATED, forms.FormRequest, dict[str, forms.FormInput], forms.open_form)

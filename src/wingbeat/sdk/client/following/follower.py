@@ -53,7 +53,12 @@ class View(Protocol):
     def close(self) -> None: ...
 
 
-def make_view(*, err: bool = False) -> View:
+class Screen(View, Protocol):
+    def without_tree(self) -> contextlib.AbstractContextManager[None]:
+        """Meanwhile it only prints lines, so that the terminal can show a prompt."""
+
+
+def make_view(*, err: bool = False) -> Screen:
     """The view that fits standard output, or with `err` standard error."""
     stream = sys.stderr if err else sys.stdout
     can_redraw = stream.isatty() and os.environ.get("TERM", "dumb") not in ("dumb", "unknown")
@@ -72,6 +77,8 @@ class Follower:
         self.tree = Tree()
         self.known_warnings: Sequence[str] = ()
         """Those that the user has just read, and that are left out."""
+        self.is_stopped = False
+        """Whether a task waits at a debugger's prompt."""
         self._cursor, self._wait, self._more = "", 0.0, False
         self._readers: dict[Log, LogReader] = {}
         self._live: dict[Log, None] = {}
@@ -86,9 +93,10 @@ class Follower:
     def finished(self) -> bool:
         return ROOT in self.tree.nodes and self.tree.root.ended and not self._more and not self._ending
 
-    def step(self) -> None:
+    def step(self, *, at_once: bool = False) -> None:
         """One round. Raises RequestError if the run has been deleted, or the server keeps refusing."""
-        progress = self.get("progress", cursor=self._cursor, limit=PAGE, wait=round(self._wait, 2))
+        progress = self.get("progress", cursor=self._cursor, limit=PAGE, wait=0 if at_once else round(self._wait, 2))
+        self.is_stopped = progress.get("stopped", False)
         self._cursor, self._more = progress["cursor"], progress["more"]
         selection = self._run.selection
         for action in progress["actions"]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 import zlib
 from collections.abc import Iterator, Sequence
@@ -46,9 +47,21 @@ class LiveView:
 
     def __init__(self, console: Console | None = None, *, err: bool = False) -> None:
         self._console = console or Console(stderr=err, markup=False, emoji=False, highlight=False)
-        self._live = Live(console=self._console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
+        self._live = self._new_live()
         self._width = 0
-        self._closed = False
+        self._closed = self._is_hidden = False
+
+    def _new_live(self) -> Live:
+        return Live(console=self._console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
+
+    @contextlib.contextmanager
+    def without_tree(self) -> Iterator[None]:
+        self._is_hidden = self._live.transient = True
+        self._live.stop()
+        try:
+            yield
+        finally:
+            self._live, self._is_hidden = self._new_live(), False
 
     def say(self, text: str, *, warning: bool = False) -> None:
         self._print([Segment(text, _TEXTS["warning"] if warning else None), Segment.line()])
@@ -60,12 +73,14 @@ class LiveView:
     def show(self, tree: Tree, changed: Sequence[Node], lines: Sequence[Line]) -> None:
         if self._closed:
             return
-        self._live.update(Group(*render(tree, self._console.height - 2, time.time_ns() // 1000)))
-        self._live.start()
+        if not self._is_hidden:
+            self._live.update(Group(*render(tree, self._console.height - 2, time.time_ns() // 1000)))
+            self._live.start()
         self._width = max([self._width, *(min(len(line.label), MAX_NAME) for line in lines)])
         if lines:
             self._print([part for line in sorted(lines, key=lambda line: line.at) for part in self._segments(line)])
-        self._live.refresh()
+        if not self._is_hidden:
+            self._live.refresh()
 
     def _print(self, segments: list[Segment]) -> None:
         """The terminal wraps long lines, so that they can be copied. That is also many times faster."""

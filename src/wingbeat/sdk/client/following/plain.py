@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import time
 from collections.abc import Iterator, Sequence
@@ -39,6 +40,9 @@ class PlainView:
 
     def say(self, text: str, *, warning: bool = False) -> None:
         echo(text, err=self._err)
+
+    def without_tree(self) -> contextlib.AbstractContextManager[None]:
+        return contextlib.nullcontext()
 
     def close(self) -> None:
         pass
