@@ -5,6 +5,7 @@ import subprocess
 import pytest
 
 from wingbeat.sdk import bundle_packages
+from wingbeat.sdk.bundle_imports import _completed
 from wingbeat.sdk.bundle_packages import package_files, packages_of
 
 
@@ -50,3 +51,24 @@ def test_what_is_large_or_a_private_key_is_refused_unless_it_is_included(tmp_pat
     with pytest.raises(ValueError, match=refusal):
         package_files(tmp_path / "shop", tmp_path, ())
     assert package_files(tmp_path / "shop", tmp_path, {tmp_path / "shop/extra"}) == [tmp_path / "shop/__init__.py"]
+
+
+def test_an_import_in_any_block_adds_its_module(tmp_path, monkeypatch):
+    source = """
+class Job:
+    async def run(self):
+        try:
+            import in_try
+        except OSError:
+            import in_except
+        else:
+            import in_else
+        finally:
+            match self:
+                case _:
+                    import in_case
+"""
+    modules = [f"in_{name}.py" for name in ("try", "except", "else", "case")]
+    write(tmp_path, {"main.py": source, "unused.py": "", **dict.fromkeys(modules, "")})
+    monkeypatch.syspath_prepend(tmp_path)
+    assert {each.name for each in _completed({tmp_path / "main.py"}, tmp_path)} == {"main.py", *modules}

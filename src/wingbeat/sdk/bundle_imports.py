@@ -80,7 +80,7 @@ def _imports_of(source: Path) -> Iterator[Path]:
         tree = ast.parse(source.read_bytes() if source.suffix == ".py" else b"")
     except (OSError, SyntaxError, ValueError, RecursionError):
         return
-    for node in ast.walk(tree):
+    for node in _statements_in(tree):
         if isinstance(node, ast.Import):
             for alias in node.names:
                 yield from _absolute(alias.name.split("."))
@@ -91,6 +91,15 @@ def _imports_of(source: Path) -> Iterator[Path]:
                     yield from _absolute(parts)
                 elif node.level <= len(source.parents):
                     yield from _below(source.parents[node.level - 1], parts)
+
+
+def _statements_in(tree: ast.AST) -> Iterator[ast.AST]:
+    """At any depth. `ast.walk` would spend most of its time in expressions."""
+    pending = [tree]
+    while pending:
+        yield (node := pending.pop())
+        for field in ("body", "orelse", "finalbody", "handlers", "cases"):
+            pending += getattr(node, field, ())
 
 
 def _absolute(parts: list[str]) -> Iterator[Path]:
