@@ -124,7 +124,7 @@ async def reasons(plane, run):
     [
         ({}, {"files": EDITED}, "`RATE`"),
         ({}, {"files": {**FILES, "data.csv": b"2"}}, "the file data.csv"),
-        ({}, {"files": {"flow.py": FLOW, "other.csv": b"1"}}, "the file data.csv"),
+        ({}, {"files": {"flow.py": FLOW, "other.csv": b"1"}}, "the files data.csv and other.csv"),
         ({"pod": True}, {"files": EDITED}, "`RATE`"),
         ({"kind": "--pkl"}, {"files": ELSEWHERE}, "the pickled bundle"),
         ({"kind": ""}, {"version": "v2"}, "the version"),

@@ -225,7 +225,6 @@ def test_a_file_that_does_not_parse_affects_those_that_import_it():
 def test_a_file_that_no_task_imports_counts_as_data_but_a_script_that_starts_the_run_does_not():
     loads = ("return library.load()", "import library")
     assert "config.py changed" in reasons(small(*loads, config="K = 111"), "111", "222", ["first"])["first"]
-    assert reasons(small("return 1", config="K = 111"), "111", "222", ["first"]) == {}
     assert reasons(small("return 1", sitecustomize="K = 111"), "111", "222", ["first"])
     assert reasons(small(*loads, launch="import pipe\nprint(111)"), "111", "222", ["first"]) == {}
     sources = {path: text.encode() for path, text in small("return 1").items()}

@@ -92,22 +92,8 @@ def test_a_fix_may_leave_an_import_unused_or_add_a_table():
     assert affected(pipe("# here"), "# here", "T = collections.defaultdict(int)") == []
 
 
-@pytest.mark.parametrize(
-    ("first", "tasks"),
-    [
-        ("sum(range(3))", "last"),
-        ("pd.read_csv(HERE / 'rows.csv').dropna()", "last"),
-        ("open(os.path.join(HERE, 'rows.csv')).read()", "last"),
-        ("open(os.environ['FILE']).read()", "first last"),
-        ("jinja2.FileSystemLoader('.')", "first last"),
-        ("flyte.io.Dir.from_local('.')", "first last"),
-    ],
-)
-def test_a_data_file_affects_the_tasks_that_can_read_it(first, tasks):
-    top = "import pandas as pd, jinja2 as jinja2\nHERE = Path(__file__).parent\nP = (HERE / 'prompt.txt').read_text()"
-    files = pipe(top, first, "P") | {"prompt.txt": "111", "README.md": "333"}
-    assert affected(files) == tasks.split()
-    assert affected(files, "333", "444") == tasks.split()[:-1]
+def test_a_data_file_affects_all_tasks():
+    assert affected(pipe("", "sum(range(3))") | {"prompt.txt": "111"}) == ["first", "last"]
 
 
 @pytest.mark.parametrize(

@@ -180,7 +180,7 @@ class _Pair:
             return self._reason(before & differing, after & differing, mentioned & differing)
         if self._is_reordered((before | after) & (self._masks[Kind.CODE] | self._masks[Kind.ENTRY])):
             return "the order of definitions or imports changed"
-        facts = (before | after) & (self._masks[Kind.FILE] | self._masks[Kind.REACH])
+        facts = (before | after) & self._masks[Kind.REACH]
         return self._unattributed(facts, skipped - {Kind.CALL}, unpickles)
 
     def _find_reason(self, removed: int, added: int, mentioned: int) -> str:
@@ -198,9 +198,10 @@ class _Pair:
 
     def _find_unattributed(self, facts: int, skipped: _Skipped, unpickles: bool) -> str:
         """A change that the code can reach without mentioning it."""
-        names = {node.label for node in self._among(facts, Kind.FILE)}
-        if read := [path for path in self._data if names.intersection(path.casefold().split("/"))]:
-            return _files_changed(read)
+        if data := [path for path in self._data if Kind.IMAGE not in skipped or not _OF_IMAGES.search(path)]:
+            return _files_changed(data)
+        if self._counts_unused and self.unused:
+            return f"{_listed(self.unused)} changed, which no task imports"
         causes = {node.key: node.label for node in reversed(self._among(facts, Kind.REACH))}
         for reach in Reach:
             counts = reach in causes and (unpickles or reach is not Reach.DEFINITIONS)
@@ -209,10 +210,6 @@ class _Pair:
         return ""
 
     def _find_within(self, reach: Reach, skipped: _Skipped) -> str:
-        if data := [path for path in self._data if Kind.IMAGE not in skipped or not _OF_IMAGES.search(path)]:
-            return _files_changed(data)
-        if self._counts_unused and self.unused:
-            return f"{_listed(self.unused)} changed, which no task imports"
         changed: list[str] = []
         match reach:
             case Reach.SOURCE:

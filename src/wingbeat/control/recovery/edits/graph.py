@@ -16,13 +16,13 @@ from wingbeat.control.recovery.edits.modules import Found, Module, Statement
 from wingbeat.control.recovery.edits.program import Program
 from wingbeat.control.recovery.edits.reachable import Reachable
 from wingbeat.control.recovery.edits.scanner import names_own_path
-from wingbeat.control.recovery.edits.syntax import DEFINITIONS, Chain, Import, Place, digest_of
-from wingbeat.control.recovery.edits.uses import Mention, Part, Scan, Use, Uses, file_name_of, split_word
+from wingbeat.control.recovery.edits.syntax import DEFINITIONS, Import, Place, digest_of
+from wingbeat.control.recovery.edits.uses import Mention, Part, Scan, Use, Uses, split_word
 from wingbeat.control.recovery.edits.vocabulary import Reach
 
 _CALLING = frozenset({Use.CALLED, Use.DECLARES})
 _CALLS = ((), ("aio",), ("override",))
-_CONDITIONAL = ("builtins.__file__", "flyte.io.", "importlib.util.find_spec", "site.", "sys.path", *known.NAMESPACES)
+_CONDITIONAL = ("builtins.__file__", "importlib.util.find_spec", "site.", "sys.path", *known.NAMESPACES)
 """The names whose reach depends on how they are used."""
 _NEEDED_STRENGTH: dict[type, int] = {ast.ClassDef: 1, ast.FunctionDef: 2, ast.AsyncFunctionDef: 2}
 """Of a word in a string, to name such a definition. See `Uses.words`."""
@@ -47,7 +47,6 @@ class Kind(enum.IntEnum):
     """A module that a process, or a function, imports by itself. It leads to all effects of that import."""
     REACH = enum.auto()
     """This and the remaining kinds are facts about the code that leads to them."""
-    FILE = enum.auto()
     RUN = enum.auto()
     TRACE = enum.auto()
     AMBIGUOUS = enum.auto()
@@ -165,9 +164,6 @@ class Graph:
 
     def _link_statement(self, statement: Statement) -> None:
         program, edges = self.program, self.edges[self.code[statement]]
-        for each in statement.imports:
-            if self.effects.is_imported_for_effect(statement, each) and each.loads[0] != "__future__":
-                edges += self._reach(statement, Reach.FILES, each.loads[0])
         if statement.is_import:
             return
         for each in (*statement.imports, *statement.syntax.nested_imports):
@@ -197,11 +193,6 @@ class Graph:
             if may_reach:
                 for reach, word in self._reaches(statement, mention, found):
                     reaches.setdefault(reach, word)
-        for file in uses.files:
-            if name := file if isinstance(file, str) else self._file_name(statement, file):
-                edges.append(self._node(Kind.FILE, name.casefold()))
-            else:
-                reaches.setdefault(Reach.FILES, ".".join(file))
         if uses.mentions_run:
             edges.append(self._node(Kind.RUN, ""))
         for module in uses.probes:
@@ -234,7 +225,7 @@ class Graph:
         return edges, may_reach
 
     def _reach(self, statement: Statement, reach: Reach, word: str) -> list[Node]:
-        subject = "its code" if reach >= Reach.LIBRARY else statement  # Those are too common for a node each.
+        subject = "its code" if reach is Reach.LIBRARY else statement  # That is too common for a node each.
         nodes = [self._node(Kind.REACH, f"{subject} uses `{word}`", reach)]
         if reach is Reach.LIBRARY:
             nodes.append(self._named_code)
@@ -255,7 +246,7 @@ class Graph:
 
     def _reach_of(self, statement: Statement, mention: Mention, name: str) -> Reach | None:
         reach = known.traits_of(name).reach
-        if mention.use is Use.DECLARES or (mention.use is Use.OPENS and name in known.READERS):
+        if mention.use is Use.DECLARES:
             return None
         if not name.startswith(_CONDITIONAL):
             return reach
@@ -267,7 +258,7 @@ class Graph:
             return None if self._stays_in_bundle(statement) else Reach.EVERYTHING
         if name == "importlib.util.find_spec" and not (mention.use is Use.CALLED and self._probes(statement)):
             return Reach.EVERYTHING
-        return Reach.FILES if name.startswith("flyte.io.") and mention.use is Use.CALLED else reach
+        return reach
 
     def _probes(self, statement: Statement) -> bool:
         return bool(self.program.scans[statement].code.probes)
@@ -288,19 +279,6 @@ class Graph:
         for text in texts:
             origin |= _COMPUTED if text.startswith(("/", "~")) or ".." in text else _LITERAL
         return origin, [each for _, found in mentions for each, _ in found.values if each not in self.program.tasks]
-
-    def _file_name(self, statement: Statement, constant: Chain) -> str:
-        found = self._modules.find(statement.module, constant)
-        if len(found.values) != 1 or found.external:
-            return ""
-        ((target, rest),) = found.values
-        if rest or not isinstance(target.node, ast.Assign | ast.AnnAssign):
-            return ""
-        return file_name_of(target.node.value) if self._assigned.isdisjoint([constant[-1], *target.names]) else ""
-
-    @cached_property
-    def _assigned(self) -> set[str]:
-        return set().union(*(scan.assigns for scan in self.program.scans.values()))
 
     def _quoted(self, statement: Statement, uses: Uses) -> list[Node]:
         """What its strings may name."""
@@ -360,10 +338,7 @@ class Graph:
         for statement in (each for module in self._modules.below(place) for each in module.statements):
             edges.append(self.values[statement])
             for each in statement.imports:
-                found = self._modules.follow(each)
-                edges += self._of_name(found, False)[0]
-                if found.external:
-                    edges += self._reach(statement, Reach.FILES, found.external[0])
+                edges += self._of_name(self._modules.follow(each), False)[0]
 
     def _family(self, base: Statement) -> Node:
         node = self._node(Kind.GROUP, "subclasses", self.code[base])

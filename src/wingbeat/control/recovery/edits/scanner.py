@@ -22,7 +22,7 @@ from wingbeat.control.recovery.edits.syntax import (
     callee_of,
     chain_of,
 )
-from wingbeat.control.recovery.edits.uses import Mention, Part, Scan, Use, Uses, file_name_of, is_own_path
+from wingbeat.control.recovery.edits.uses import Mention, Part, Scan, Use, Uses, is_own_path
 from wingbeat.control.recovery.edits.vocabulary import Reach
 
 _LOCATING = frozenset({"dirname", "getLogger", "get_logger", "parent", "parents", "stem", "with_name"})
@@ -109,12 +109,11 @@ class Scanner:
     def _attribute(self, node: ast.Attribute, scope: _Scope, use: Use) -> None:
         if not isinstance(node.ctx, ast.Load):
             self._act(scope)
-            self.scan.assigns.add(node.attr)
         chain = chain_of(node)
         for word in chain[1:] or [node.attr]:
             if word in known.RUN_ATTRIBUTES and _has_context(self._statement.node):
                 scope.into.mentions_run = True
-            if (reach := _reach_of_attribute(word)) and not (reach is Reach.FILES and use is Use.OPENS):
+            if reach := _reach_of_attribute(word):
                 scope.into.reaches.setdefault(reach, word)
         if chain:
             self._mention(chain, scope, use)
@@ -171,7 +170,6 @@ class Scanner:
         if isinstance(node, ast.AugAssign) and isinstance(node.target, ast.Name):
             self._mention((node.target.id,), scope, _READ)
         elif isinstance(node, ast.Global):
-            self.scan.assigns.update(node.names)
             for name in self._imported.intersection(node.names):  # Other functions use it by a name without a binder.
                 self._mention((name,), scope, _HELD)
         self._children(node, scope, use)
@@ -201,10 +199,7 @@ class Scanner:
             text = next(iter([*node.args, *(each.value for each in node.keywords)]), None)
             if text is not None and not isinstance(text, ast.Constant):
                 scope.into.evaluates.add(word)
-        if use is Use.DECORATES:
-            self._all([function], scope, Use.MAKES_DECORATOR)
-        else:
-            self._all([function], scope, Use.OPENS if self._opens(node, meaning, word, scope) else Use.CALLED)
+        self._all([function], scope, Use.MAKES_DECORATOR if use is Use.DECORATES else Use.CALLED)
         if scope.in_annotation or word in _LOCATING:
             scope = scope._replace(in_annotation=False, locates=word in _LOCATING)
         self._arguments(node, meaning, word, scope, use)
@@ -235,23 +230,6 @@ class Scanner:
                     scope.into.reaches.setdefault(Reach.EVERYTHING, name)
         elif name == "collections.defaultdict" or (use is _HELD and name in known.ITERATORS):
             scope.into.acts_later = True
-
-    def _opens(self, node: ast.Call, meaning: Meaning, word: str, scope: _Scope) -> bool:
-        """Records the file that the call reads, if it is just one with a known name."""
-        if node.args and _is_reader(meaning.external):
-            path = node.args[0]
-        elif word in ("open", "read_bytes", "read_text") and isinstance(node.func, ast.Attribute):
-            path = node.func.value
-        else:
-            return False
-        chain = chain_of(path)
-        if name := file_name_of(path):
-            scope.into.files.append(name)
-        elif chain and chain[0] not in scope.local and (scope.depth or not scope.in_class):
-            scope.into.files.append(chain)
-        else:
-            return False
-        return True
 
     def _register(self, node: ast.expr, scope: _Scope) -> bool:
         chain = callee_of(node)
@@ -388,7 +366,6 @@ _VISITORS = _Visitors(
     }
 )
 _is_pure_method = lru_cache(4096)(known.PURE_METHODS.__contains__)
-_is_reader = lru_cache(4096)(known.READERS.__contains__)
 _declares = lru_cache(4096)(known.SETTING_TYPES.__contains__)
 
 
@@ -398,7 +375,7 @@ def _reach_of_attribute(word: str) -> Reach | None:
         return Reach.EVERYTHING
     if word in ("subprocess_exec", "subprocess_shell"):  # Of an event loop
         return Reach.SCRIPTS
-    return Reach.FILES if word in known.FILE_METHODS else None
+    return None
 
 
 def _only_stores(name: str, use: Use) -> bool:

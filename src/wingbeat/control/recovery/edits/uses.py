@@ -27,8 +27,6 @@ class Use(enum.IntEnum):
     """It is a generic type in an annotation."""
     PASSED = enum.auto()
     CALLED = enum.auto()
-    OPENS = enum.auto()
-    """It is called, and reads only a file that is in `Uses.files`."""
     DECORATES = enum.auto()
     MAKES_DECORATOR = enum.auto()
     INHERITED = enum.auto()
@@ -66,8 +64,6 @@ class Uses:
     """What they may name: any value (2) as in `df.query("x > @LIMIT")`, no function (1), or only a variable (0)."""
     reaches: dict[Reach, str] = field(default_factory=dict)
     """Each with the word that causes it."""
-    files: list[str | Chain] = field(default_factory=list)
-    """The names of the files that it reads, or the globals that hold their paths."""
     probes: list[str] = field(default_factory=list)
     """The modules that it looks for without importing them."""
     mentions_run: bool = False
@@ -110,26 +106,11 @@ class Scan:
     """Of a top-level function."""
     defines: dict[str, bool] = field(default_factory=dict)
     """The functions that are not the statement itself, and whether each is a trace."""
-    assigns: set[str] = field(default_factory=set)
-    """The globals and attributes that it may replace."""
     meanings: dict[tuple[Chain, bool], Meaning] = field(default_factory=dict)
 
 
 def split_word(word: str) -> Chain:
     return tuple(word.replace(":", ".").split("."))
-
-
-def file_name_of(path: ast.AST | None) -> str:
-    """The last part of a path, if it is written out, as in `HERE / "prompt.txt"`."""
-    match path:
-        case ast.Constant(value=str() as text):
-            name = text.rpartition("/")[2]
-            return name if re.fullmatch(r"\w[\w .-]*", name) else ""
-        case ast.BinOp(op=ast.Div()):
-            return file_name_of(path.right)
-        case ast.Call(func=ast.Name(id=word) | ast.Attribute(attr=word), args=[*_, last]):
-            return file_name_of(last) if word in ("Path", "join", "joinpath", "str", "with_name") else ""
-    return ""
 
 
 def is_own_path(node: ast.AST | None) -> bool:

@@ -1,7 +1,8 @@
 """What is known about code outside the bundle.
 
-A name that no list has may do anything at import, and may read any file. Outside the standard library, it may also load
-code by name. So a missing name only costs reuse, except in `_REACHES`, which has to cover the standard library.
+A name that no list has may do anything at import. Outside the standard library, it may also load code by name. So a
+missing name only costs reuse, except in `_REACHES`, which has to cover the standard library. No list says what reads
+files: any code may, and only observation knows better.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import NamedTuple
 
 
 class Reach(enum.IntEnum):
-    """What code can depend on besides the names that it mentions. Each includes the bundle's data files."""
+    """What code can depend on besides the names that it mentions and the bundle's data files."""
 
     SOURCE = enum.auto()
     """It reads source files."""
@@ -25,7 +26,6 @@ class Reach(enum.IntEnum):
     """It unpickles objects."""
     LIBRARY = enum.auto()
     """It uses a library that may load code by name."""
-    FILES = enum.auto()
 
 
 class Names:
@@ -140,34 +140,6 @@ INSTANCE_METHODS = Names("""
 MEMBER_METHODS = frozenset({"__eq__", "__hash__", "__init__", "__new__", "__post_init__", "__setattr__"})
 """Those of them that are called when an enumeration is defined."""
 
-_NO_FILES = Names("""
-    __future__ abc asyncio bisect builtins calendar collections concurrent contextlib contextvars csv dataclasses
-    decimal enum functools heapq io.BytesIO io.StringIO itertools json operator pprint random secrets statistics struct
-    tempfile threading time types typing unicodedata urllib.parse uuid warnings
-    logging: Formatter Logger StreamHandler basicConfig debug error exception info warning
-    os: environ fspath getpid makedirs sep
-    sys: argv exit path platform stderr stdout version version_info
-    flyte: ctx custom_context durable get_custom_context group init init_from_config logger map new_condition report
-    numpy: abs asarray concatenate dot exp linalg log max mean median min nan ndarray pi random sqrt stack std sum where
-    pandas: NA concat cut date_range get_dummies isna merge notna to_datetime to_numeric
-""")
-"""They read no file, and neither does what is pure."""
-_FILES = Names("""
-    builtins.open builtins.setattr flyte.ai.*.[A-Z]* flyte.extras flyte.sandbox flyteplugins
-    os.path: exists get* isdir isfile lexists samefile
-""")
-"""The exceptions to both."""
-READERS = Names("""
-    builtins.open io.open gzip.open numpy.loadtxt flyte.io.File.from_local flyte.io.File.from_local_sync
-    pandas: read_csv read_excel read_json read_parquet
-    polars: read_csv read_json read_parquet
-""")
-"""They read only the file that is their first argument."""
-FILE_METHODS = Names("""
-    copy_into download* exists* from_local* get_file* glob hardlink_to is_dir is_file iterdir list_files* lstat move*
-    open open_sync parse_file read_bytes read_text rename rglob samefile stat symlink_to walk*
-""")
-"""How the objects of `_PURE` and `_NO_FILES` lead to files."""
 _NO_LOADING = Names("""
     aiofiles dotenv flyte httpx matplotlib numpy pandas polars pyarrow requests scipy sklearn torch tqdm yaml
 """)
@@ -260,13 +232,9 @@ def traits_of(name: str) -> Traits:
 def _reach_of(name: str, library: str, is_listed: bool) -> Reach | None:
     if name in _GATEWAYS:
         return Reach.EVERYTHING
-    if name in _FILES or name.startswith("importlib.resources"):
-        return Reach.FILES
-    if is_listed:
+    if is_listed or name.startswith("importlib.resources"):
         return None
     for reach, names in _REACHES.items():
         if name in names:
             return reach
-    if name in _NO_FILES:
-        return None
-    return Reach.LIBRARY if library and name not in _NO_LOADING else Reach.FILES
+    return Reach.LIBRARY if library and name not in _NO_LOADING else None
