@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import itertools
+import time
 
 import msgspec
 import pytest
@@ -15,6 +16,7 @@ from wingbeat.engine import Clock, EngineState, Policy, TaskFacts, read_state, t
 from wingbeat.engine.decide import decide_system_failure, decide_transition, decide_wait
 from wingbeat.engine.state import Replay, write_state
 from wingbeat.engine.steps import Step, next_step
+from wingbeat.engine.timeouts import overdue
 from wingbeat.plugins import Transition
 from wingbeat.plugins.protocol import WITHDRAWN
 from wingbeat.resources import (
@@ -104,6 +106,20 @@ async def test_outputs_that_were_there_before_the_end_of_the_process_win_over_th
     await world.create(new_action("a0", metadata={"timeout": Duration(nanos=50_000_000)}))
     assert (await world.phase("a0", ActionPhase.SUCCEEDED)).output_uri == "/data/o"
     assert world.plugin.aborted == ["a0/1/0"]
+
+
+async def test_they_also_win_if_the_limit_expires_just_after_it_was_checked(world, monkeypatch):
+    def check_slowly(action, state, facts, phase, now):
+        if state.started_at:
+            time.sleep(facts.max_runtime)
+        return overdue(action, state, facts, phase, now)
+
+    monkeypatch.setattr("wingbeat.engine.controller.overdue", check_slowly)
+    running = Transition(phase=PluginPhase.RUNNING, again=True)
+    finished = Transition(phase=PluginPhase.SUCCESS, output_uri="/data/o", finished_first=True)
+    world.plugin.say["a0", 1] = [running, running, finished]
+    await world.create(new_action("a0", metadata={"timeout": Duration(nanos=300_000_000)}))
+    assert (await world.phase("a0", ActionPhase.SUCCEEDED)).output_uri == "/data/o"
 
 
 async def test_a_limit_goes_on_while_no_server_runs(world):

@@ -353,6 +353,8 @@ class Controller:
         if r.state.timed_out:
             transition = await self._workloads.time_out(workload, transition)
         r.events += self._admission.take_warnings(r.action.id, r.now)
+        if transition.phase is PluginPhase.RUNNING and r.facts.limited and not r.state.timed_out:
+            return self._decide_at_last_reading(r, transition, took)  # A later one could skip `time_out`.
         await workload.protect_raw_data(transition)
         if transition.phase is PluginPhase.SUCCESS and r.facts.produces_artifacts and self._publish is not None:
             transition = await published(self._publish, r.action, transition, r.now)
@@ -364,6 +366,9 @@ class Controller:
 
     def _decide(self, r: _Reconcile, transition: Transition, took: float = 0.0) -> Decision:
         self._read_clock(r)
+        return self._decide_at_last_reading(r, transition, took)
+
+    def _decide_at_last_reading(self, r: _Reconcile, transition: Transition, took: float) -> Decision:
         if r.events:
             transition, r.events = msgspec.structs.replace(transition, reasons=(*r.events, *transition.reasons)), ()
         return decide_transition(
