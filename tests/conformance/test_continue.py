@@ -57,6 +57,8 @@ def test_after_a_fix_of_the_last_step_only_it_runs_although_frames_files_and_fol
     project.edit("frame.y", "frame.x")
     fixed = project.run("main", "--rows", "rows", recover=first)
     assert (fixed["outputs"], ran(fixed)) == ([30], {"report": 1})
+    project.edit("    return await report(", "    print()\n    return await report(")
+    assert ran(project.run("main", "--rows", "rows", recover=fixed)) == {}, "a stored frame is no outside file"
 
 
 def test_the_unaffected_children_of_an_edited_parent_are_reused_each_once(project):

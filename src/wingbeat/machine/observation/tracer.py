@@ -22,7 +22,7 @@ _ALL_CHILDREN = 0x40000000
 _STOP_SIGNALS = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
 _INTENTS = {Use.LOOK: READ, Use.CHANGE: WRITTEN, Use.TRUNCATE: REPLACED}
 _WORKING_FOLDER = -100
-_PATH_BYTES = 4096
+_SHORT_PATH_BYTES, _PATH_BYTES = 256, 4096
 _O_PATH, _O_TMPFILE = 0o10000000, 0o20000000
 
 
@@ -90,10 +90,11 @@ class Tracer:
             self.problem = problem
 
     def _take_path(self, thread: int, use: Use, arguments: list[int], at: int, has_folder: bool) -> None:
-        path = os.fsdecode(self._read(thread, arguments[at], _PATH_BYTES).partition(b"\0")[0])
+        text, is_whole, _ = self._read(thread, arguments[at], _SHORT_PATH_BYTES).partition(b"\0")
+        path = os.fsdecode(text if is_whole else self._read(thread, arguments[at], _PATH_BYTES).partition(b"\0")[0])
         if path in (PAUSE_MARK, RESUME_MARK):
             return self._pauses.update({thread: 1 if path == PAUSE_MARK else -1})
-        if self._pauses[thread] > 0 or not path:
+        if self._pauses.get(thread, 0) > 0 or not path:
             return None
         if not path.startswith("/"):
             descriptor = ctypes.c_int(arguments[at - 1]).value if has_folder else _WORKING_FOLDER

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 import sysconfig
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from ...sdk.filesystem import states
@@ -17,7 +18,7 @@ READ, APPENDED, WRITTEN, REPLACED, TOUCHED = range(5)
 """As `Access` in resources/observation.py."""
 _PSEUDO = ("/proc/", "/sys/", "/dev/")
 _SHARED_MEMORY = "/dev/shm/"
-_PACKAGES = ("/site-packages/", "/dist-packages/")
+_PACKAGES = re.compile("/(?:site|dist)-packages/")
 _NAME_SERVICES = ("/run/systemd/", "/run/nscd/", "/var/run/nscd/", "/var/lib/sss/", "/dev/log")
 _DNS = 53
 _SIDE_FILES = ("-journal", "-wal", "-shm", ".wal", ".lock")
@@ -32,13 +33,14 @@ class Incomplete(Exception):
 class _File:
     """A path outside the launch's own folders, as it was before the first access."""
 
-    def __init__(self, path: str) -> None:
-        self.path, self.stamp = path, stamp_of(path)
+    def __init__(self, path: str, own_names: Collection[str]) -> None:
+        """For a listing, `own_names` are those that the launch has made, which may be temporary."""
+        self.path, self.stamp, self._own_names = path, stamp_of(path), own_names
         self.state = ""
         self.intent = READ
 
     def measure(self) -> None:
-        self.state = self.state or state_of(self.path, self.stamp)
+        self.state = self.state or state_of(self.path, self.stamp, self._own_names)
 
     def outcome(self) -> tuple[str, int]:
         """Its state, and how it was used. Opening a database for writing changes nothing yet."""
@@ -68,7 +70,12 @@ class Usage:
         self._real_folders: dict[str, str] = {}
         self._aliases: dict[str, set[str]] = {}
         self._files: dict[str, _File] = {}
+        self._plain_files: set[str] = set()
+        """The paths that have led to an outside file, so that another read of them adds nothing."""
         self._unmeasured: list[_File] = []
+        self._may_measure = False
+        self._made: dict[str, set[str]] = {}
+        """The new names in each folder."""
         self._moved: set[str] = set()
         self._bundle: set[str] = set()
         self._is_unpacked = False
@@ -76,24 +83,33 @@ class Usage:
 
     def access(self, path: str, intent: int, *, opens: bool = False) -> None:
         """`path` is absolute."""
-        if not self._counts(path, intent):
-            return
+        if intent != READ:
+            self._measure()
+        if not (intent == READ and path in self._plain_files) and self._counts(path, intent):
+            self._follow(path, intent, opens=opens)
+        self._may_measure |= opens
+
+    def _follow(self, path: str, intent: int, *, opens: bool) -> None:
         real = self._real(path)
         for each in {real} if "/../" in f"{path}/" else {real, os.path.normpath(path)}:
             self._note(each, intent, opens=opens)
             if each != real and os.path.isdir(real):
                 self._aliases.setdefault(real, set()).add(each)
+        if (file := self._files.get(real)) and file.stamp and stat.S_ISREG(file.stamp[0]):
+            self._plain_files.add(path)
 
     def lists(self, folder: str) -> None:
         """`folder` is a real path. A link that has led there counts too, because it may lead elsewhere later."""
         if self._counts(folder, READ):
             for each in (folder, *self._aliases.get(folder, ())):
                 self._note(each, READ, lists=True)
+            self._may_measure = True
 
     def _counts(self, path: str, intent: int) -> bool:
+        folder = f"{path}/"
         if "/__pycache__" in path or _is_pseudo(path):
             return False
-        is_pythons = f"{path}/".startswith(self._python) or any(part in f"{path}/" for part in _PACKAGES)
+        is_pythons = folder.startswith(self._python) or _PACKAGES.search(folder)
         if is_pythons and intent != READ:
             raise Incomplete(f"it changed {path}")
         return not is_pythons
@@ -102,6 +118,7 @@ class Usage:
         self.access(path, REPLACED)
         self._moved.add(os.path.normpath(path))
         self._real_folders.clear()
+        self._plain_files.clear()
 
     def _real(self, path: str) -> str:
         folder, _, name = path.rpartition("/")
@@ -112,7 +129,7 @@ class Usage:
         return f"{self._real_folders[folder]}/{name}"
 
     def _note(self, path: str, intent: int, *, opens: bool = False, lists: bool = False) -> None:
-        folder = os.path.join(path, "")
+        folder = path if path.endswith("/") else f"{path}/"
         if folder.startswith(self._work):
             # Unpacking looks at each name, and reads only the archive.
             if not self._is_unpacked and opens and intent == READ:
@@ -126,17 +143,25 @@ class Usage:
                 self._addresses.add(path)
             if intent != READ:
                 file.measure()
+                if not file.stamp:
+                    parent, name = os.path.split(path)
+                    self._made.setdefault(os.path.join(parent, ""), set()).add(name)
         if len(self._files) + len(self._bundle) > MAX_PATHS:
             raise Incomplete(f"it used more than {MAX_PATHS:,} paths")
 
     def _file(self, path: str) -> _File:
         if (file := self._files.get(path)) is None:
-            file = self._files[path] = _File(path)
+            file = self._files[path] = _File(path, self._made.get(path, ()))
             self._unmeasured.append(file)
         return file
 
     def catch_up(self) -> None:
-        """Do what need not keep the task waiting."""
+        """Do what need not keep the task waiting. After a mere look at a file, its next call is probably near."""
+        if self._may_measure:
+            self._measure()
+
+    def _measure(self) -> None:
+        self._may_measure = False
         while self._unmeasured:
             self._unmeasured.pop().measure()
 
@@ -163,6 +188,8 @@ class Usage:
         files: dict[str, list[Any]] = earlier.get("files", {})
         changed_folders = set()
         for path, file in self._files.items():
+            if path.endswith("/") and self._was_temporary(path):
+                continue
             state, use = file.outcome()
             if use != READ and (state == states.MISSING) != (file.state == states.MISSING):
                 changed_folders.add(os.path.join(os.path.dirname(path), ""))
@@ -177,6 +204,10 @@ class Usage:
             "bundle": sorted(self._bundle.union(earlier.get("bundle", ()))),
             "addresses": sorted(self._addresses.union(earlier.get("addresses", ()))),
         }
+
+    def _was_temporary(self, listing: str) -> bool:
+        parent, name = os.path.split(listing.removesuffix("/"))
+        return name in self._made.get(os.path.join(parent, ""), ()) and not stamp_of(listing)
 
     def _add_moved(self, folder: str) -> None:
         """What came with a renamed folder was written there."""

@@ -14,6 +14,7 @@ from wingbeat.resources import Reason
 from wingbeat.resources.observation import OBSERVATION_FILE, Access, Observation, parse_observation
 from wingbeat.resources.reuse import LABEL_OBSERVE
 from wingbeat.sdk.filesystem import states
+from wingbeat.sdk.filesystem.visibility import INCOMING
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 
 SHOWN = 8
@@ -29,14 +30,14 @@ def is_observed(context: TaskExecutionContext) -> bool:
     return context.action.metadata.annotations.get(LABEL_OBSERVE) == "true"
 
 
-def observing(context: TaskExecutionContext, spec: LaunchSpec, data_port: int) -> Observing | None:
-    """None unless it is a plain Python task whose storage is a folder."""
+def observing(context: TaskExecutionContext, spec: LaunchSpec, storage: str, data_port: int) -> Observing | None:
+    """None unless it is a plain Python task whose `storage` is a folder."""
     paths = context.paths
     if not is_observed(context) or spec.argv[0] != "a0" or "://" in paths.prefix + paths.raw_data:
         return None
     folder, arguments = posixpath.dirname(paths.prefix), dict(zip(spec.argv, spec.argv[1:], strict=False))
     given = (arguments.get(option, "") for option in ("--inputs", "--tgz", "--pkl"))
-    own = [folder, posixpath.dirname(paths.raw_data), context.action.spec.run_output_base]
+    own = [folder, posixpath.dirname(paths.raw_data), context.action.spec.run_output_base, f"{storage}/{INCOMING}"]
     own += [posixpath.dirname(each) for each in given if each.startswith("/")]
     ports = urlsplit(spec.env.get("_U_EP_OVERRIDE", "")).port or 0, data_port
     return Observing(_record_of(context), context.generation, tuple(own), ports)

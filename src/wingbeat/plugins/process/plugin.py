@@ -53,7 +53,7 @@ class ProcessPlugin(BasePlugin):
         self._settings = settings
         # A subclass is another plugin: it serves the types that it names, in its own way.
         self.fallback_types = (*TASK_TYPES, "*") if type(self) is ProcessPlugin else ()
-        self._specs = Specs(settings, secrets, frameworks=bool(self.fallback_types))
+        self._specs = Specs(settings, secrets, frameworks=bool(self.fallback_types), root=storage.base_uri)
         self._results = Results(storage, settings.log_path, settings.log_tail)
 
     # -- the protocol ------------------------------------------------------------------------------------------------

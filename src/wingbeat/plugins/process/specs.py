@@ -58,8 +58,12 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Specs:
-    def __init__(self, settings: ProcessSettings, secrets: Secrets, *, frameworks: bool = False) -> None:
-        """With `frameworks`, Dask, Ray, Spark and PyTorch tasks get their single-machine set-up."""
+    def __init__(
+        self, settings: ProcessSettings, secrets: Secrets, *, frameworks: bool = False, root: str = ""
+    ) -> None:
+        """With `frameworks`, Dask, Ray, Spark and PyTorch tasks get their single-machine set-up, and others can be
+        observed. That needs the `root` of the storage."""
+        self._root = root
         self._frameworks = frameworks
         self._settings = settings
         self._secrets = secrets
@@ -117,7 +121,9 @@ class Specs:
                 spec, "python" if place.within else place.interpreter, self._settings.private_framework_ports
             )
         if self._frameworks and self._settings.data_port and not place.within:
-            spec = msgspec.structs.replace(spec, observe=observing(context, spec, self._settings.data_port()))
+            spec = msgspec.structs.replace(
+                spec, observe=observing(context, spec, self._root, self._settings.data_port())
+            )
         spec = place.within(spec) if place.within else spec
         return await self._settings.adapt(context, spec) if self._settings.adapt else spec
 

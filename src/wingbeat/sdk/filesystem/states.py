@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
+from collections.abc import Collection
 
 MISSING, FOLDER, SPECIAL, EMPTY = "-", "folder", "special", "empty"
 UNKNOWN = "?"
@@ -29,8 +30,8 @@ def stamp_of(path: str) -> Stamp:
     return status.st_mode, status.st_size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns
 
 
-def state_of(path: str, stamp: Stamp) -> str:
-    """`stamp` is from before the moment that the state is wanted for."""
+def state_of(path: str, stamp: Stamp, ignored: Collection[str] = ()) -> str:
+    """`stamp` is from before the moment that the state is wanted for. A folder's `ignored` names do not count."""
     if not stamp:
         return MISSING
     mode, size, modified, inode, _ = stamp
@@ -43,14 +44,14 @@ def state_of(path: str, stamp: Stamp) -> str:
     if not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
         return SPECIAL
     try:
-        content = _names(path) if stat.S_ISDIR(mode) else _content(path)
+        content = _names(path, ignored) if stat.S_ISDIR(mode) else _content(path)
     except OSError:
         return "unreadable"
     return hashlib.blake2s(content, digest_size=12).hexdigest() if stamp_of(path) == stamp else UNKNOWN
 
 
-def _names(folder: str) -> bytes:
-    return os.fsencode("/".join(sorted(name for name in os.listdir(folder) if name != "__pycache__")))
+def _names(folder: str, ignored: Collection[str]) -> bytes:
+    return os.fsencode("/".join(sorted(set(os.listdir(folder)).difference(ignored, ["__pycache__"]))))
 
 
 def _content(path: str) -> bytes:

@@ -11,6 +11,8 @@ import sys
 import time
 from typing import Any, NamedTuple
 
+from ..filesystem.trees import MOUNT_STAGING
+from ..filesystem.visibility import INCOMING
 from ..runtime.distributions import digest, read_or_empty, stamp
 from ..runtime.imports import reaped_work
 from .branches import Owner, current
@@ -20,6 +22,7 @@ from .history import Folders
 MAX_WRITES = 1000
 MAX_COMPARED_BYTES = 16 << 20
 _WRITING = os.O_WRONLY | os.O_RDWR
+_SCRATCH = ("/__pycache__/", f"/{INCOMING}/", f"/{MOUNT_STAGING}/")
 _CLOCK_TICK = 20_000_000
 """Nanoseconds by which a file's time may be behind the clock."""
 _REMOVAL_ADVICE = "Remove files in a @flyte.trace function or a child, which a replay skips"
@@ -60,7 +63,7 @@ class Watcher(abc.ABC):
         _watching.discard(self)
 
     def is_outside(self, path: str) -> bool:
-        return not f"{path}/".startswith(self._own) and "/__pycache__/" not in path
+        return not f"{path}/".startswith(self._own) and not any(each in path for each in _SCRATCH)
 
     @abc.abstractmethod
     def note(self, path: str, change: Change) -> None: ...
@@ -97,7 +100,7 @@ class OutsideWrites(Watcher):
         self._digests: dict[str, str] = {}
         """Of the earlier content of files that are replaced as a whole."""
         self._hidden: set[str] = set()
-        """Its new files in hidden folders, where libraries keep their caches and the storage its unfinished files."""
+        """Its new files in hidden folders, where libraries keep their caches."""
         self._written = self._destroyed = ""
         self._reaped = reaped_work()
         super().__init__(folders, context)
