@@ -83,6 +83,7 @@ def test_a_rerun_that_changes_nothing_spoils_nothing_and_an_undo_reuses_the_earl
     assert project.result["recovery"]["differences"] == []
     project.edit("return 2\n", "return 1\n")
     project.expect("", {"o0": 102})
+    assert project.result["plan"]["run"] == project.result["recovery"]["differences"] == []
     project.edit("async def main", "async def check() -> None:\n    pass\n\n@env.task\nasync def main")
     project.edit("    first = ", "    await check()\n    first = ")
     project.expect("check", {"o0": 102})
@@ -243,3 +244,36 @@ def test_a_cached_call_misses_when_a_file_that_it_read_has_changed(project):
     project.expect("rate", {"o0": 2})
     (project.outside / "rate").write_text("3")
     project.expect("rate", {"o0": 3})
+
+
+def test_data_frames_and_temporary_files_are_no_changes(project):
+    (project.folder / "title.txt").write_text("a")
+    project.write("""
+        import tempfile
+        import pandas as pd
+
+        @env.task
+        async def load() -> pd.DataFrame:
+            with tempfile.TemporaryDirectory(dir=OUTSIDE) as folder:
+                pathlib.Path(folder, "part").touch()
+                return pd.DataFrame({"n": [len(os.listdir(folder)), len(os.listdir(OUTSIDE))]})
+
+        @env.task
+        async def total(rows: pd.DataFrame) -> int:
+            return int(rows.n.sum())
+
+        @env.task
+        async def report(title: str, number: int) -> str:
+            return f"{title}{number}"
+
+        @env.task
+        async def main() -> str:
+            return await report((HERE / "title.txt").read_text(), await total(await load()))
+    """)
+    project.expect("load total report", {"o0": "a2"})
+    (project.folder / "title.txt").write_text("b")
+    project.expect("report", {"o0": "b2"})
+    assert all(each["reason"] for each in project.result["plan"]["reusable"]), "`main` may pass other inputs"
+    assert project.result["recovery"]["differences"] == []
+    (project.outside / "other").touch()
+    project.expect("load total report", {"o0": "b3"})

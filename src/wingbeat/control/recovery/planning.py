@@ -11,6 +11,7 @@ from functools import partial
 from wingbeat.concurrency.pacing import paced
 from wingbeat.control.data.code import code_of
 from wingbeat.control.recovery import rule
+from wingbeat.control.recovery.counterparts import result_of
 from wingbeat.control.recovery.edits.verdicts import PICKLE_CHANGED
 from wingbeat.control.recovery.effects import Effects
 from wingbeat.control.recovery.options import Receipt, plan_of
@@ -91,6 +92,8 @@ class _Parent:
     """The fact `order` of the task, which its calls inherit."""
     above: _Parent | None = None
     depth: int = 0
+    is_uncertain: bool = False
+    """Under observation: whether it may get other inputs."""
 
 
 class Planner:
@@ -107,6 +110,8 @@ class Planner:
         self._moment = f"{root.id} {root.created_at}"
         self._reusable = Counter[str]()
         self._unless_inputs = Counter[str]()
+        self._uncertain: set[str] = set()
+        """The tasks whose calls may be others than before."""
         self._effects = Effects()
         """Of the calls that will run, if they do what they did."""
         self._run = Counter[tuple[str, str, str, str]]()
@@ -119,7 +124,7 @@ class Planner:
         running = Counter[str]()
         for (name, *_), count in self._run.items():
             running[name] += count
-        certain = (name for name in (*self._reusable, *running) if name not in self._unless_inputs)
+        certain = (name for name in (*self._reusable, *running) if name not in self._uncertain)
         expected = {name: (self._reusable[name], running[name]) for name in certain}
         reusable = [Calls(name, count) for name, count in (self._reusable - self._unless_inputs).items()]
         reusable += [Calls(name, count, IF_INPUTS_CHANGE) for name, count in self._unless_inputs.items()]
@@ -135,17 +140,23 @@ class Planner:
     async def _visit(self, parent: _Parent) -> None:
         calls = await self._calls_of(parent.call)
         reruns = _Reruns(calls)
+        is_uncertain = parent.is_uncertain or (
+            self._observes and bool(await self._other_callers(parent, only_own=True))
+        )
         async for call in paced(calls):
             old, after = call.old, parent.after or reruns.before(call)
+            may_differ = is_uncertain or (self._observes and bool(after))
             skipped = [origin_of(each) for each in call.skipped]
             order = parent.order or follows(after) or await self._recovery.order.in_earlier_runs(old, skipped)
             spec = await self._recovery.next_specs.of(old, parent.spec)
             decision = await self._decide(parent, old, spec, order)
             if decision.reason and await self._can_go_back(parent, call, spec):
-                decision = Decision()
+                decision, may_differ, is_uncertain = Decision(), True, True
+            if may_differ:
+                self._uncertain.add(old.name)
             if decision.reason is None:
                 self._reusable[old.name] += 1
-                if after and not decision.reasons:
+                if may_differ and not decision.reasons:
                     self._unless_inputs[old.name] += 1
                 if decision.reasons:
                     self._warnings[f"`{old.name}` will be reused as you asked, although {decision.reasons[0].text}"] = (
@@ -156,7 +167,7 @@ class Planner:
             self._run[old.name, decision.reason.text, _override(old, decision), only_after] += 1
             reruns.add(call, after or old.name)
             if old.action_type == ActionType.TASK and parent.depth < DEPTH:
-                await self._visit(_Parent(call, spec, after, order, parent, parent.depth + 1))
+                await self._visit(_Parent(call, spec, after, order, parent, parent.depth + 1, may_differ))
             if self._observes and old.action_type != ActionType.CONDITION:
                 is_task = old.action_type == ActionType.TASK
                 self._effects.add(
@@ -166,7 +177,8 @@ class Planner:
     async def _can_go_back(self, parent: _Parent, call: _Call, spec: bytes) -> bool:
         """Whether an older result is valid, if the call gets the inputs of that one."""
         if self._observes and call.old.action_type == ActionType.TASK:
-            for older in call.counterparts[1:]:
+            results = {result_of(each): each for each in reversed(call.counterparts)}
+            for older in (each for each in call.counterparts[1:] if results[result_of(each)] is each):
                 if not (await self._decide(parent, older, spec, called_since(call.old))).reasons:
                     return True
         return False
@@ -205,6 +217,7 @@ class Planner:
     async def _calls_of(self, parent: _Call) -> list[_Call]:
         """The calls of the newest counterpart, then those that only older ones reached."""
         calls: dict[tuple[ActionType, str, int], _Call] = {}
+        is_complete = False
         for index, counterpart in enumerate(parent.counterparts):
             numbers = Counter[str]()
             children = await self._records.children(origin_of(counterpart))
@@ -213,9 +226,10 @@ class Planner:
                 key = (child.action_type, child.name, numbers[child.name])
                 if key in calls:
                     calls[key].counterparts.append(child)
-                else:
+                elif not is_complete:
                     calls[key] = _Call([child], await self._origin(child), parent.counterparts[:index])
-            if counterpart.phase in wire.SUCCESS_PHASES:
+            is_complete |= counterpart.phase in wire.SUCCESS_PHASES
+            if is_complete and not self._observes:
                 break
         return list(calls.values())
 

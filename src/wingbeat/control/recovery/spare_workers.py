@@ -7,8 +7,9 @@ import contextlib
 from asyncio.subprocess import Process
 from collections.abc import Awaitable, Callable
 
-SPARES = 3
-"""A recovery compares its bundle with that of each run whose results it may reuse."""
+SPARES = 7
+"""A recovery compares its bundle with that of each run whose results it may reuse: under observation the last five,
+and those from which they have reused results."""
 DELAY_SECONDS = 0.5
 """Until a worker is replaced, so that its start does not compete with the run that has just needed one."""
 KEPT_SECONDS = 600.0

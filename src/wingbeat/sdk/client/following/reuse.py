@@ -68,7 +68,9 @@ def fetch_plan(post: Callable[[str, Any], Any], request: Any) -> Plan:
 
 def plan_lines(plan: Plan) -> Iterator[str]:
     yield style(safe(f"Plan for recovering {plan['source']}:"), bold=True)
-    yield safe(f"  Reuse {_names([each for each in plan['reusable'] if not each['reason']]) or 'nothing'}")
+    certain = [each for each in plan["reusable"] if not each["reason"]]
+    if certain or not plan["reusable"]:
+        yield safe(f"  Reuse {_names(certain) or 'nothing'}")
     groups: dict[tuple[str, str], list[CallsToRun]] = {}
     later: dict[str, list[CallsToRun]] = {}
     for each in plan["run"]:
