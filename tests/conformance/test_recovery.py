@@ -7,6 +7,7 @@ import threading
 import time
 
 import pytest
+from tests.conformance.conftest import OBSERVE
 
 REPEATED = "raises raises_for_value"
 """A recovery gives failed traces another chance, so the question after them is asked again."""
@@ -90,5 +91,9 @@ def test_traces_without_a_value_survive_a_restart_and_a_recovery(start_server, t
     server.flyte("rerun", run, "--recover", "--name", "again")
     (question,) = server.until("again", lambda actions: [a for a in actions if a["phase"] == "PAUSED"])
     server.ask("signal", run="again", action=question["id"], value=False)
-    assert server.finish("again")["outputs"] == [REPEATED]
+    (repeated,) = server.finish("again")["outputs"]
+    if OBSERVE:  # A trace may have been what looked for the file.
+        assert repeated.endswith(REPEATED) and "mended, which changed" in server.wingbeat("why", "again").text
+    else:
+        assert repeated == REPEATED
     assert "has no output URI" not in server.logs("again")

@@ -8,6 +8,7 @@ import sys
 import uuid
 
 import pytest
+from tests.conformance.conftest import OBSERVE
 
 from wingbeat.resources import CacheStatus
 
@@ -186,7 +187,8 @@ def test_a_parallel_branch_and_the_other_items_of_a_map_keep_their_results(proje
     project.edit("SIDE = 1", "SIDE = 2")
     assert ran(project.run("branches", recover=branches)) == {"side": 1}
     again = project.run("maps", recover=maps)
-    assert (again["outputs"], ran(again)) == ([[3, 11, 21, 31]], {"item": 2}), "the second map waits for the first"
+    assert again["outputs"] == [[3, 11, 21, 31]]
+    assert ran(again) == {"item": 1 if OBSERVE else 2}, "the second map waits for the first, which changes no file"
 
 
 @pytest.mark.slow

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 import msgspec
 
@@ -52,6 +52,16 @@ class Observation(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def changed(self) -> list[str]:
         return [path for path, use in self.files.items() if use.access is not Access.READ]
+
+    def without_reads_of(self, uris: Collection[str]) -> Observation:
+        """They are those of files or folders."""
+        prefixes = tuple(f"{uri.removeprefix('file://').rstrip('/')}/" for uri in uris if uri)
+        files = {
+            path: use
+            for path, use in self.files.items()
+            if use.access is not Access.READ or not f"{path}/".startswith(prefixes)
+        }
+        return msgspec.structs.replace(self, files=files)
 
     def with_unchecked_writes(self) -> Observation:
         """For a task that runs again, and so may be rewriting them."""

@@ -37,4 +37,5 @@ def alone(x: int, folder: str) -> int:
     stamp(folder, "alone")
     while not (pathlib.Path(folder) / "go").exists():
         time.sleep(0.05)
+    (pathlib.Path(folder) / "go").unlink()  # Under observation, a file that has appeared is a change.
     return x

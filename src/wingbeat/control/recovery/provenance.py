@@ -14,7 +14,7 @@ from cachetools import LRUCache
 from flyteidl2.task.task_definition_pb2 import TaskSpec, TraceSpec
 from msgspec.structs import astuple, replace
 
-from wingbeat.catalog.locations import may_name_data
+from wingbeat.catalog.locations import in_literals, may_name_data
 from wingbeat.catalog.operations import Operations
 from wingbeat.catalog.versions import FileVersions
 from wingbeat.concurrency.pacing import paced
@@ -328,10 +328,19 @@ class Provenances:
             if await self._records.database.read(lambda c: _may_be_incomplete(c, task.id)):
                 union.missing = f"its outputs in run {task.id.run} may be incomplete, because a task was terminated"
         observes = tree.root is not None and plan_of(tree.root.run_spec).observes
-        union.observations.append(await self.observations.of(task) if observes else None)
+        union.observations.append(await self._observation(task) if observes else None)
         union.images.add(ImageUse(task.environment, code.image, code.is_python, record))
         union.secrets.update(dict.fromkeys(secret_uses(task.id.run_id, spec, tree.facts)))
         await self._add_files(union, task)
+
+    async def _observation(self, task: ActionRecord) -> Observation | None:
+        """Without its reads of inputs that have a hash, which is the user's word for their version."""
+        found = await self.observations.of(task)
+        if found is None or _inputs_with_data(await self._specs.of(task), task.action_type) is None:
+            return found
+        inputs = await self._digests.read(task.input_uri)
+        locations = in_literals(each.value for each in inputs.literals) if inputs else ()
+        return found.without_reads_of({each.uri for each in locations if each.hashed and each.is_data})
 
     async def _add_hit(self, union: _Union, hit: ActionRecord, tree: _Tree, depth: int) -> None:
         """The rule has found the entry's code equal to the hit's, or the user has vouched for it."""
