@@ -7,7 +7,7 @@ import pytest
 
 from wingbeat.cli.dev_loop import files
 from wingbeat.cli.dev_loop.files import WatchedFiles, matches_of, version_of
-from wingbeat.cli.dev_loop.imports import leading_imports
+from wingbeat.cli.dev_loop.leading_imports import leading_imports
 
 
 @pytest.fixture
@@ -78,6 +78,29 @@ def test_nothing_is_imported_ahead_of_a_statement_of_the_users(main, source, exp
     main.with_name("own_helper.py").write_text("import numpy\nnumpy.seterr(all='raise')\n")
     main.write_text(source)
     assert leading_imports(main) == expected
+
+
+@pytest.mark.parametrize(
+    ("code", "goes_on"),
+    [
+        ("from pathlib import Path\nHERE = Path(__file__).resolve().parent\ndef work():\n    setup()", True),
+        ("import dataclasses\n@dataclasses.dataclass\nclass Row:\n    tags: list = dataclasses.field()", True),
+        ("import flyte\nenv = flyte.TaskEnvironment('a')\n@env.task\ndef work(): ...", True),
+        ("import os\nTHREADS = os.environ.setdefault('OMP_NUM_THREADS', '1')", False),
+        ("import os\nput = os.putenv\nDONE = put('A', '1')", False),
+        ("import dotenv\nLOADED = dotenv.load_dotenv()", False),
+        ("def setup(): ...\nclass Row:\n    done = list(map(setup, [1]))", False),
+        ("def setup(): ...\ndef work(done=setup()): ...", False),
+        ("from . import missing\nimport kit.absent", False),
+    ],
+)
+def test_the_imports_of_the_users_modules_are_followed_while_they_only_define_things(main, code, goes_on):
+    (kit := main.with_name("kit")).mkdir()
+    files = {"__init__": "", "first": code, "second": "from .third import X", "third": "import numpy\nX = 1"}
+    for name, text in (files | {"flow": "from kit import first, second\nimport pandas"}).items():
+        (kit / f"{name}.py").write_text(text)
+    later = [each for each in leading_imports(kit / "flow.py") if each in ("import numpy", "import pandas")]
+    assert later == (["import numpy", "import pandas"] if goes_on else [])
 
 
 def test_judging_many_changes_checks_each_file_a_fixed_number_of_times(main, tmp_path, monkeypatch):

@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import ast
 import contextlib
 import importlib
 import importlib.util
 import os
 import sys
-import sysconfig
 import tempfile
-import warnings
 from collections.abc import Callable, Iterator
-from importlib.machinery import PathFinder, SourceFileLoader
+from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from typing import Any
 
-import wingbeat
 from wingbeat.cli.dev_loop.files import CLOCK_SECONDS
-from wingbeat.machine.forkserver.stamps import site_folders, stamp
+from wingbeat.cli.dev_loop.leading_imports import INSTALLED, leading_imports
+from wingbeat.machine.forkserver.stamps import stamp
 
-_INSTALLED = tuple(f"{folder}/" for folder in (sysconfig.get_path("stdlib"), *site_folders(), *wingbeat.__path__))
 _NOT_FILES = ("/proc/", "/sys/", "/dev/")
 
 
@@ -35,7 +31,7 @@ def intercept_modules(before_reading: Callable[[Path], None]) -> None:
     get_code = SourceFileLoader.get_code
 
     def get_current_code(loader: SourceFileLoader, name: str) -> Any:
-        if not loader.path.startswith(_INSTALLED):
+        if not loader.path.startswith(INSTALLED):
             before_reading(absolute(loader.path))
             if not _is_cache_safe(Path(loader.path)):
                 return compile(loader.get_data(loader.path), loader.path, "exec", dont_inherit=True)
@@ -55,53 +51,9 @@ def _is_cache_safe(source: Path) -> bool:
     return True
 
 
-def leading_imports(file: Path) -> list[str]:
-    """The imports of installed libraries that loading `file` executes before any other statement, in their order."""
-    statements: list[str] = []
-    with contextlib.suppress(OSError, SyntaxError, ValueError, RecursionError), warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # Loading the file shows them.
-        _collect(_first_executed(file), statements, {file}, file)
-    return statements
-
-
-def _first_executed(file: Path) -> Path:
-    """The packages around a file run before it. Those that only define constants cannot affect a library."""
-    for folder in reversed(file.parents):
-        if (package := folder / "__init__.py").is_file():
-            for node in ast.parse(package.read_bytes()).body:
-                if not (isinstance(node, ast.Expr | ast.Assign) and isinstance(node.value, ast.Constant)):
-                    return package
-    return file
-
-
-def _collect(file: Path, statements: list[str], visited: set[Path], main: Path) -> None:
-    """The first import of a module of the user's continues the list in that module, and ends it."""
-    tree = ast.parse(file.read_bytes())
-    for node in tree.body if ast.get_docstring(tree) is None else tree.body[1:]:
-        if isinstance(node, ast.Import):
-            steps = [(alias.name, f"import {alias.name}") for alias in node.names]
-        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-            steps = [(node.module, ast.unparse(node))]
-        else:
-            return
-        for module, statement in steps:
-            package = module.partition(".")[0]
-            if package not in sys.builtin_module_names:
-                spec = PathFinder.find_spec(package, [*sys.path, str(main.parent)])
-                if spec is None or package in main.parent.parts:  # An installed copy of the user's package is not used.
-                    return
-                places = [spec.origin] if spec.origin else list(spec.submodule_search_locations or ())
-                if not all(place.startswith(_INSTALLED) for place in places):
-                    own = absolute(places[0])
-                    if own.suffix == ".py" and own not in visited and package not in sys.modules:
-                        _collect(own, statements, visited | {own}, main)
-                    return
-            statements.append(statement)
-
-
 class HeadStart:
-    """The part of a round that runs before the save: everything up to the user's first statement that is no import of
-    a library. The same steps run in the same order as without it, only earlier.
+    """The part of a round that runs before the save: everything up to the user's code, and the `leading_imports` of
+    that. The libraries are imported in the same order as without it, only earlier.
 
     It is valid while the file begins with the same imports, no file that it read has changed, and no module has been
     added that an import could have found. Create it first, so that it sees the configuration being read."""
@@ -117,7 +69,7 @@ class HeadStart:
     def _record(self, event: str, arguments: tuple[Any, ...]) -> None:
         if self._is_recording and event == "open" and not isinstance(arguments[0], int):
             path = os.fsdecode(arguments[0])
-            if not path.startswith(_INSTALLED + _NOT_FILES) and not arguments[2] & (os.O_WRONLY | os.O_RDWR):
+            if not path.startswith(INSTALLED + _NOT_FILES) and not arguments[2] & (os.O_WRONLY | os.O_RDWR):
                 self._stamps.setdefault(path, stamp(path))
 
     def import_libraries(self) -> None:
