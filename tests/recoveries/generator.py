@@ -86,7 +86,8 @@ class Program:
         if self.observed and self._edits and rng.random() < 0.6:
             kind, n = "undo", self._edits.pop()
             self._constants[n] -= 100
-        self._edits += [n] * (kind == "edit")
+        if kind == "edit" and self.steps[n] != "added call":  # Nothing rolls back the writes of a removed call.
+            self._edits.append(n)
         self.fails = False
         self._constants[n] += 100 * (kind == "edit")
         self.versions[kind] += 1
