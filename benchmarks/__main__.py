@@ -36,6 +36,9 @@ PROGRAMS = (
     "console",
     "journey",
     "terminal",
+    "edits",
+    "last_step",
+    "observation",
     "ingress",
     "protected_app",
     "wake",
@@ -50,7 +53,7 @@ PROGRAMS = (
     "peers",
 )
 OPTIONS = {
-    **dict.fromkeys(("peers", "steps", "suspended", "ray_serve"), ("install",)),
+    **dict.fromkeys(("peers", "steps", "suspended", "ray_serve", "last_step"), ("install",)),
     "journey": ("against", "modes", "rounds", "torch"),
     "growth": ("operations", "shapes", "sizes", "waiting_runs"),
     "many_apps": ("sizes",),

@@ -21,13 +21,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.processes import tree_cpu_seconds
-from benchmarks.serving import BIN, Server, folder
+from benchmarks.serving import Server, folder
 from benchmarks.table import Row
 
 HELLO = Path(__file__).parents[1] / "examples" / "hello.py"
 Measure = Callable[[], float]
 LOCAL = "flyte run --local"
 WARM_UP = 1
+WAITING = b"Waiting for a save"
 _CODES = re.compile(rb"\x1b\[[0-?]*[@-~]")
 
 
@@ -46,12 +47,14 @@ VARIANTS = (
 
 
 @contextmanager
-def on_terminal(server: Server, cwd: Path, *command: str) -> Iterator[tuple[subprocess.Popen[bytes], int]]:
+def on_terminal(
+    server: Server, cwd: Path, *command: str, kind: str = "xterm"
+) -> Iterator[tuple[subprocess.Popen[bytes], int]]:
     """The command's process, and our end of its terminal of 80 columns."""
-    env = {**server.env, "WINGBEAT_DATA_DIR": str(server.data), "TERM": "xterm", "COLUMNS": "80", "LANG": "C.UTF-8"}
+    env = {**server.env, "WINGBEAT_DATA_DIR": str(server.data), "TERM": kind, "COLUMNS": "80", "LANG": "C.UTF-8"}
     env["PATH"] = os.defpath  # With our development tools on it, the SDK would also run Ruff.
     ours, theirs = pty.openpty()
-    words = [BIN / command[0], *command[1:]]
+    words = [server.programs / command[0], *command[1:]]
     process = subprocess.Popen(words, env=env, cwd=cwd, stdin=theirs, stdout=theirs, stderr=theirs)
     os.close(theirs)
     try:
@@ -70,6 +73,10 @@ def read(terminal: int, until: bytes | None = None) -> str:
             printed = printed[-6000:] + data
     except OSError:  # The command has closed the terminal.
         pass
+    return plain_text(printed)
+
+
+def plain_text(printed: bytes) -> str:
     return _CODES.sub(b"", printed).decode(errors="replace")
 
 
@@ -130,7 +137,7 @@ class Project:
         """Seconds until the `wingbeat dev` on that terminal has printed the result."""
         cpu_when_idle()
         begin, expected = time.monotonic(), self.edit()
-        if expected not in (printed := read(terminal, b"Waiting for a save")):
+        if expected not in (printed := read(terminal, WAITING)):
             raise RuntimeError(f"wingbeat dev did not print {expected!r}:\n{printed}")
         return time.monotonic() - begin
 
@@ -151,7 +158,7 @@ def edit_rows(server: Server, variant: Variant, rounds: int) -> tuple[Row, Row]:
 
     watched.edit()
     with on_terminal(server, watched.path, "wingbeat", "dev", "hello.py", "main") as (_, terminal):
-        read(terminal, b"Waiting for a save")
+        read(terminal, WAITING)
         for number in range(WARM_UP + rounds):
             for each in (theirs, ours) if number % 2 else (ours, theirs):
                 each()
