@@ -12,6 +12,7 @@ DIFFERENCES = {
         *("Stay on the old replica", "Stay on the old replica", "Go to the new revision"),
     ),
     "slot": ("A client gives up, and its concurrency slot is free", "At once", "At once", "At once"),
+    "counted": ("The responses that `wingbeat apps show` counts", "All", "All", "Those of one replica of the server"),
 }
 """Each situation, and its result on each of `BACK_ENDS`."""
 

@@ -159,7 +159,7 @@ def test_a_restart_brings_a_rotated_secret_and_loses_no_request(back_end, deploy
     assert (before["secret"], after["secret"]) == ("first value", "second value")
 
 
-def test_status_codes_and_a_crash_are_shown_for_their_revision(deploy):
+def test_status_codes_and_a_crash_are_shown_for_their_revision(back_end, deploy):
     app = deploy()
     crashed = app.get()["replica"]
     with app.client() as client:
@@ -167,8 +167,9 @@ def test_status_codes_and_a_crash_are_shown_for_their_revision(deploy):
     app.get("/signal", number=signal.SIGKILL.value)
     app.until(lambda: app.statistics()["restarts"] == {"Crashed": 1})
     assert app.get()["replica"] != crashed
-    app.until(lambda: app.statistics()["responses"].get("500") == 3)
-    assert "1 restart" in app.command().flat
+    counted = (3,) if expected(back_end, "counted") == "All" else (1, 2, 3)
+    app.until(lambda: app.statistics()["responses"].get("500") in counted)
+    app.until(lambda: "1 restart" in app.command().flat)
 
 
 @behind_our_proxy

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from .back_ends import PATIENCE, App, Knative
+from .back_ends import PATIENCE
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -24,7 +24,7 @@ def test_a_long_request_survives_a_restart(deploy):
         restart.result()
 
 
-def test_colliding_names_are_told_apart_or_refused(back_end, deploy, request):
+def test_colliding_names_are_told_apart(back_end, deploy, request):
     """`api` in the project `eu-default` and `api-eu` in `default` both come to `api-eu-default-development`."""
     flyte, elsewhere = back_end.server.flyte, ("--project", "eu-default", "--domain", "development")
     flyte("create", "project", "--id", "eu-default", "--name", "eu-default")
@@ -33,11 +33,6 @@ def test_colliding_names_are_told_apart_or_refused(back_end, deploy, request):
     caller = deploy(program="unhurried")
     assert caller.get(call=caller.name)["app"] == ["default", caller.name]
 
-    if back_end.name == Knative.name:  # It finds apps by that name, the others by their path.
-        refused = App(back_end, "api-eu", "unhurried").deploy(check=False)
-        assert refused.code != 0 and "belongs to another app" in refused.flat
-        assert "api-eu" not in [each["app"]["name"] for each in json.loads(caller.command("-o", "json").out)]
-    else:
-        second = deploy("api-eu", program="unhurried")
-        assert caller.get(call="api-eu")["app"] == ["default", "api-eu"]
-        assert "api-eu-default-development." not in second.status()["browser_url"]
+    second = deploy("api-eu", program="unhurried")
+    assert caller.get(call="api-eu")["app"] == ["default", "api-eu"]
+    assert "api-eu-default-development." not in second.status()["browser_url"]
