@@ -61,8 +61,8 @@ def test_each_save_is_deployed_and_a_broken_one_leaves_the_last_good_revision(tm
         until(lambda: is_listening(url), 60, "the ingress listens")
         assert get("/sixth") == "ahoy"
         children = psutil.Process(terminal.process.pid).children(recursive=True)
-        terminal.type("q")
-        assert terminal.wait() == 0 and is_restored(terminal) and not any(each.is_running() for each in children)
+        terminal.type("\x03")
+        assert terminal.wait() == 130 and is_restored(terminal) and not any(each.is_running() for each in children)
         print(terminal.text)
         assert re.search("stays deployed. Stop it with: wingbeat apps stop .*greeting", terminal.text)
         assert terminal.text.count("answering /first") == 1 and "WARNING" not in terminal.text

@@ -21,6 +21,6 @@ def test_a_breakpoint_and_a_failure_open_the_debugger(back_end):
         return server.run(python, "debugged.py", commands, verb, *where, *arguments, timeout=400, **mode).out
 
     text = debug("p n + 100;!n = 0;continue", "run", "debugged.py", "main", "--n", "8")
-    assert "-> return n // 2" in text and "\n108" in text and "ZeroDivisionError" in text, text
+    assert ")halve()" in text and "\n108" in text and "ZeroDivisionError" in text, text
     text = debug("!n = 1;continue;p ('seen', n, half)", "debug", re.search(r"Run (\w+): http", text)[1])
     assert "-> return n / half" in text and "('seen', 8, 0)" in text, text
