@@ -72,9 +72,9 @@ def _root_for(file: Path, command: Any) -> Path:
     options = next((getattr(command, name) for name in _OPTIONS if hasattr(command, name)), None)
     if package is None or root in package.parents or options is None or options.root_dir:
         return root
-    if not _names_imported_in(file.parent, glob.escape(file.name)) & {package.name, _RELATIVE} or _is_module_in(
-        package.name, package
-    ):
+    if not _names_imported_in(file.parent, glob.escape(file.name)) & {package.name, _RELATIVE}:
+        return root
+    if _is_module_in(package.name, package) or _is_module_in(package.name, file.parent):
         return root
     options.root_dir = str(package.parent)
     return package.parent
