@@ -52,7 +52,8 @@ def project(root, name, package="shop", folder="src/shop"):
     for path, text in files.items():
         (root / folder / path).parent.mkdir(parents=True, exist_ok=True)
         (root / folder / path).write_text(text)
-    (root / ".gitignore").write_text("ignored.*\n")
+    for name in (".gitignore", ".flyteignore"):
+        (root / name).write_text("ignored.*\n")
     return root / folder
 
 

@@ -22,20 +22,28 @@ def test_a_package_is_the_outermost_one_below_the_root(tmp_path):
 
 
 @pytest.mark.parametrize("repository", [True, False])
-def test_ignored_and_hidden_files_stay_out(tmp_path, repository, starts_processes):
+def test_hidden_files_stay_out_and_the_user_decides_about_those_that_git_ignores(
+    tmp_path, repository, starts_processes
+):
     if repository:
         subprocess.run(["git", "init", "-q", tmp_path], check=True)
     rules = {
-        ".gitignore": "*.secret\noutputs/\n",
+        ".gitignore": "*.secret\noutputs/\n_version.py\n",
         ".flyteignore": "src/shop/large.bin\n",
         "src/shop/.gitignore": "/local.yaml\n",
         "src/shop/cache/.gitignore": "*\n",
     }
     out = ["clé.secret", "outputs/a/b.csv", "large.bin", "local.yaml", "cache/x", ".aws/config", "a.py~", "run.log"]
     kept = ["__init__.py", "conf/local.yaml", "data/größe [1].csv"]
-    write(tmp_path, rules | {f"src/shop/{name}": "" for name in (*out, *kept)})
+    write(tmp_path, rules | {f"src/shop/{name}": "" for name in (*out, *kept, "_version.py")})
     package = tmp_path / "src/shop"
-    assert sorted(package_files(package, tmp_path, ())) == [package / name for name in kept]
+    for name in sorted(out[:2] + out[3:5]):
+        others = {package / each for each in out if each != name}
+        with pytest.raises(ValueError, match=f"Git ignores {package / name}, .* add src/shop/{name} or its folder"):
+            package_files(package, tmp_path, others)
+    write(tmp_path, {".flyteignore": "src/shop/large.bin\nsrc/shop/clé.secret\nsrc/shop/outputs\nsrc/shop/cache/\n"})
+    included = {package / "local.yaml"}
+    assert sorted(package_files(package, tmp_path, included)) == [package / name for name in kept]
 
 
 @pytest.mark.parametrize(

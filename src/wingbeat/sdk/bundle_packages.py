@@ -22,6 +22,8 @@ MAX_BYTES = 50 << 20
 MAX_FILES = 10_000
 _TESTS = ("test", "tests")
 """Pytest loads these, but they are not the workflow's."""
+_CODE = (".py", ".so", ".pyd", ".c", ".cpp")
+"""Such a file is generated if it is ignored, and bundled if it is imported."""
 _PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----(?:\s|\\[rn])+(?:[A-Za-z0-9+/]{40}|Proc-Type)")
 
 
@@ -52,29 +54,41 @@ def is_scratch(name: str) -> bool:
 
 def package_files(package: Path, root: Path, bundled: Collection[Path]) -> list[Path]:
     """Those that are neither ignored nor `bundled` already. Raises ValueError, rather than leave one out."""
-    found = map(Path, files_below(str(package), _ignore_rules(package, root)))
+    found = map(Path, files_below(str(package), _ignore_rules(package, root, with_git=True)))
     files = list(islice((each for each in found if each not in bundled), MAX_FILES + 1))
     sizes = {each: each.stat().st_size for each in files}
     if len(files) > MAX_FILES or sum(sizes.values()) > MAX_BYTES:
         raise ValueError(
             f"the package {package} is bundled whole, and has more than {MAX_BYTES >> 20} MiB or {MAX_FILES} files. "
             f"Its largest file is {max(files, key=sizes.__getitem__)}. List what tasks do not read from the package in "
-            ".gitignore or .flyteignore, and name the large files that they do read in `include`"
+            ".flyteignore, and name the large files that they do read in `include`"
         )
     for file in files:
         if _PRIVATE_KEY.search(file.read_bytes()):
             raise ValueError(
                 f"{file} holds a private key, and every viewer of the project can download the code bundle. List it "
-                "in .gitignore or .flyteignore, and pass the key as a secret. If it is no secret, name it in `include`"
+                "in .flyteignore, and pass the key as a secret. If it is no secret, name it in `include`"
             )
+    _refuse_undecided(package, root, {*files, *bundled})
     return files
 
 
-def _ignore_rules(package: Path, root: Path) -> Callable[[Path], bool]:
+def _refuse_undecided(package: Path, root: Path, bundled: Collection[Path]) -> None:
+    """What Git ignores may be a secret, or data without which a task that lists its folder gives another result."""
+    for file in map(Path, files_below(str(package), _ignore_rules(package, root, with_git=False))):
+        if file not in bundled and file.suffix not in _CODE:
+            raise ValueError(
+                f"Git ignores {file}, so the package {package.name} would be bundled without it. If tasks read it, name "
+                f"it or its folder in `include`, and viewers of the project can download it. Otherwise add "
+                f"{file.relative_to(root)} or its folder to {root / '.flyteignore'}"
+            )
+
+
+def _ignore_rules(package: Path, root: Path, *, with_git: bool) -> Callable[[Path], bool]:
     """Not the SDK's rule for Git, which applies each .gitignore to the whole project, and needs a repository."""
     sdk = import_module("flyte._code_bundle._ignore")
     standard, patterns = sdk.StandardIgnore(root), sdk.FlyteIgnore(root)
-    by_git = _ignored_by_git(package)
+    by_git = _ignored_by_git(package) if with_git else set()
     names = (".flyteignore",) if by_git is not None else (".flyteignore", ".gitignore")
     patterns._find_flyteignore_files = lambda: list(_ignore_files(package, root, names))
 
