@@ -14,7 +14,7 @@ def test_a_breakpoint_and_a_failure_open_the_debugger(back_end):
     def debug(commands, verb, *arguments):
         python, where = sys.executable, ("--data-dir", server.data)
         if hasattr(server, "api"):
-            where = ("--endpoint", server.url_for_pods)
+            where = ("--endpoint", server.endpoint)
         elif hasattr(server, "cluster"):
             python, where = "python", ()
         mode = {"CONTRACT_REUSABLE": "1" * back_end.reusable}

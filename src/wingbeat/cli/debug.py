@@ -30,11 +30,12 @@ def debug(name: str, action: str | None, **values: Any) -> None:
     opens when it raises an exception."""
     run = Run(Connection(values), name)
     try:
-        failure = ending.debuggable(run.get("outcome"))
+        outcome = run.get("outcome")
     except NotFound:
         raise run.missing() from None
+    failure = ending.debuggable(outcome) or next(iter(outcome["failures"]), None)  # A shared pod stores no traceback.
     if not (action := action or (failure and failure["action"])):
-        message = f"no task of run {name} has failed with an exception in its code"
+        message = f"no task of run {name} has failed"
         raise CliError(message, run.selection.command("wingbeat", "why", name))
     if not has_terminal():
         raise CliError("the debugger needs a terminal", run.selection.command("wingbeat", "why", name), EXIT_USAGE)

@@ -26,6 +26,8 @@ STEP_SECONDS = 3.0
 HEARTBEAT_SECONDS, REQUEST_SECONDS = 1.0, 2.5
 MISSED_HEARTBEATS = 4
 """After which a prompt counts as gone. A restarted server, or another replica, lacks it for a moment."""
+TRIES = 3
+"""To find a prompt. Only the replica that the task talks to has it."""
 _CONTINUE, _QUIT = ("c", "cont", "continue"), ("q", "quit", "exit")
 
 
@@ -60,7 +62,7 @@ class Debugger:
 
     def attend(self) -> None:
         """Until no task is stopped or being stepped through."""
-        if self._is_refused or not has_terminal() or not self._exchange():
+        if not has_terminal() or not any(self._exchange() for _ in range(TRIES)):
             return
         on_hangup = signal.signal(signal.SIGHUP, signal.getsignal(signal.SIGTERM))
         try:
@@ -143,6 +145,8 @@ class Debugger:
             signal.signal(signal.SIGALRM, previous)
 
     def _exchange(self) -> OpenPrompt | None:
+        if self._is_refused:
+            return None
         try:
             return self._request()
         except Unreachable:  # The follower reports it.

@@ -36,6 +36,7 @@ OUTAGE_SECONDS = 120.0
 """How long a stopped task waits for a server that does not respond."""
 RETRY_SECONDS, REQUEST_SECONDS = 0.5, 20.0
 """With a timeout, idleness.py does not take a stopped task for an idle one."""
+_REPLICAS = ". If the server has several replicas, reach it through its Service or ingress, not `kubectl port-forward`"
 _RUNTIME = ("flyte", "wingbeat", "_wingbeat", "asyncio", "concurrent", "threading")
 """The packages that call a task's function, and that carry its calls of other tasks."""
 _STANDARD_LIBRARY = os.__file__.rpartition("/")[0] + "/"
@@ -160,6 +161,7 @@ class Terminal(io.TextIOBase):
                 raise self._attempt.fail(
                     f"the task stopped at {self._place}, but no terminal is attached. Remove the `breakpoint()`, or "
                     "start the run with `wingbeat run` or `wingbeat dev` in a terminal"
+                    + (_REPLICAS if "KUBERNETES_SERVICE_HOST" in os.environ else "")
                 )
             if reply["state"] == "waiting" and not has_said:
                 has_said = True
