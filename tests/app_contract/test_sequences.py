@@ -2,6 +2,7 @@
 
 import json
 
+import httpx
 import pytest
 
 from .back_ends import Knative, OneMachine
@@ -52,7 +53,10 @@ def check(app, expected):
 
     def version(tag=""):
         with app.client(tag=tag) as client:
-            response = client.get("/who")
+            try:
+                response = client.get("/who")
+            except httpx.ConnectError:  # Kourier does not know a new tag's host name at once.
+                return None
         return response.json()["version"] if response.is_success else None
 
     app.until(lambda: shown() == (expected.state, expected.newest, expected.traffic))

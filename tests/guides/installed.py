@@ -119,7 +119,9 @@ def installed(root, *, settings=None, apps=False, released=False):
         stack.callback(subprocess.run, ["podman", "rmi", "-af"], env=os.environ | podman, capture_output=True)
         cluster = stack.enter_context(Cluster(folder, podman, stack, cpu_limits=False).unused(home))
         shell = cluster.shell
-        values = VALUES | {"settings": settings or {}, "pods": PODS | ({} if apps else TEMPLATE)}
+        values = VALUES | {"settings": settings or {}, "pods": PODS}
+        if not apps:
+            values |= {"pods": PODS | TEMPLATE, "projects": {"enabled": True}}
         (shell.folder / "tests.yaml").write_text(yaml.safe_dump(values))
         if released:
             last_release.install(cluster, User(cluster))

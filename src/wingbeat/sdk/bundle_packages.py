@@ -78,8 +78,8 @@ def _refuse_undecided(package: Path, root: Path, bundled: Collection[Path]) -> N
     for file in map(Path, files_below(str(package), _ignore_rules(package, root, with_git=False))):
         if file not in bundled and file.suffix not in _CODE:
             raise ValueError(
-                f"Git ignores {file}, so the package {package.name} would be bundled without it. If tasks read it, name "
-                f"it or its folder in `include`, and viewers of the project can download it. Otherwise add "
+                f"Git ignores {file}, so the package {package.name} would be bundled without it. If tasks read it, "
+                "name it or its folder in `include`, and viewers of the project can download it. Otherwise add "
                 f"{file.relative_to(root)} or its folder to {root / '.flyteignore'}"
             )
 
