@@ -63,11 +63,16 @@ class Shutdown:
         for step in filter(None, steps):
             with contextlib.suppress(BaseException):
                 step()
+        is_unfinished = True
         with contextlib.suppress(Exception):  # a daemon thread changed what was being inspected
-            if not (self._objects_need_finalization() or self._always or self._loaded_native_code() or _is_writing()):
+            is_unfinished = self._objects_need_finalization() or self._always or _is_writing()
+            if not (is_unfinished or self._loaded_native_code()):
                 self._flush_c_streams(None)
                 return
-        self._finalize(code)
+        if is_unfinished:  # Exit handlers run without this, and collecting the zygote's objects is most of the cost.
+            gc.unfreeze()
+        # Not SystemExit: unwinding would close the zygote's sockets, whose descriptors the task has reused.
+        ctypes.pythonapi.Py_Exit(code)
 
     def _objects_need_finalization(self) -> bool:
         objects = gc.get_objects()  # only the task's: the zygote's are frozen
@@ -98,9 +103,3 @@ class Shutdown:
         new = list(takewhile(self._last_module.__ne__, reversed(sys.modules)))
         foreign = (name for name in new if name.partition(".")[0] not in self._packages)
         return any(module_file(sys.modules.get(name)).endswith(".so") for name in foreign)
-
-    @staticmethod
-    def _finalize(code: int) -> None:
-        gc.unfreeze()
-        # Not SystemExit: unwinding would close the zygote's sockets, whose descriptors the task has reused.
-        ctypes.pythonapi.Py_Exit(code)
