@@ -1,4 +1,4 @@
-"""Thirty everyday edits of a small ML project under `wingbeat dev`: wrong results, needless calls and warnings.
+"""31 everyday edits of a small ML project under `wingbeat dev`: wrong results, needless calls and warnings.
 
 The project is a package in a `src/` layout, with YAML, SQL, an HTML template and CSV files of generated tickets. Its
 tasks are `ingest` (pandas), `clean` (DuckDB), `profile`, `embed`, a `trial` for each value of a sweep, `fit` and

@@ -15,7 +15,19 @@ from typing import Any
 from wingbeat import __version__
 
 RESULTS = Path(__file__).parent / "results"
-PUBLISHED = ("terminal", "journey", "peers", "steps", "suspended", "ray_serve", "ingress", "idle", "slurm", "executor")
+PUBLISHED = (
+    "terminal",
+    "edits",
+    "journey",
+    "peers",
+    "steps",
+    "suspended",
+    "ray_serve",
+    "ingress",
+    "idle",
+    "slurm",
+    "executor",
+)
 """The benchmarks that have a table in README.md."""
 ADDED_DISK = ", added disk"
 """Ends the name of a journey step's second row."""
