@@ -4,11 +4,12 @@ import re
 import shlex
 import shutil
 import signal
+import sqlite3
 import subprocess
 import sys
 import termios
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import psutil
@@ -176,6 +177,33 @@ def test_saving_a_file_that_a_task_has_read_starts_a_round(server, desk, tmp_pat
         rate.write_text("3")
         assert desk.shows("rate changed") and desk.result()[0] != first
         assert "Warning" not in desk.read() and "Note" not in desk.read() and "Round 3" not in desk.read()
+
+
+def test_a_commit_of_a_connected_sqlite_writer_starts_a_round(server, desk, tmp_path):
+    (file := tmp_path / "outside" / "rates.db").parent.mkdir()
+    with closing(sqlite3.connect(file)) as database:
+        database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE rates (n); INSERT INTO rates VALUES (2)")
+    query = f"sqlite3.connect({str(file)!r}).execute('SELECT sum(n) FROM rates').fetchone()[0]"
+    (desk.folder / "knobs.py").write_text(f"import sqlite3\ndef factor():\n    return {query}\n")
+    with desk.piped(server), closing(sqlite3.connect(file)) as database:
+        assert desk.result()[0] == 20
+        for total in (30, 40):
+            database.executescript("INSERT INTO rates VALUES (1)")
+            assert desk.result()[0] == total
+            assert desk.read().count("Waiting for a save") == desk.number
+
+
+def test_a_folder_that_a_task_misses_in_the_bundle_is_named(server, desk):
+    for name in ("data", "out"):
+        (desk.folder / name).mkdir()
+    (desk.folder / "knobs.py").write_text(
+        "import glob, os\ndef factor():\n    os.makedirs('out', exist_ok=True)\n    return len(glob.glob('data/*'))\n"
+    )
+    with desk.piped(server):
+        assert "a task looked for data, which is in your project but not in the code bundle" in desk.round()
+        (desk.folder / "data").rmdir()
+        desk.edit("knobs.py", "return len", "return 1 + len")
+        assert "Warning" not in desk.round()
 
 
 def test_a_package_in_src_follows_its_data_files_and_new_ones(server, desk):

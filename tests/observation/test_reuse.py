@@ -230,7 +230,6 @@ def test_a_call_that_was_not_observed_spoils_all_later_ones(project):
 
 
 def test_a_cached_call_misses_when_a_file_that_it_read_has_changed(project):
-    (project.outside / "rate").write_text("2")
     project.write("""
         @env.task(cache="auto")
         async def rate() -> int:
@@ -241,9 +240,16 @@ def test_a_cached_call_misses_when_a_file_that_it_read_has_changed(project):
         async def main() -> int:
             return await rate()
     """)
+    plain = [each for each in project.command() if each != "--observe"]
+    (project.outside / "rate").write_text("1")
+    assert "o0 = 1" in project.server.run(*plain, cwd=project.folder).out
+    (project.outside / "rate").write_text("2")
     project.expect("rate", {"o0": 2})
     (project.outside / "rate").write_text("3")
     project.expect("rate", {"o0": 3})
+    project.last = ""
+    project.run()
+    assert "cache hit" in project.why(*(x["id"] for x in project.server.actions(project.last) if x["id"] != "a0"))
 
 
 def test_data_frames_and_temporary_files_are_no_changes(project):

@@ -876,6 +876,7 @@ export interface UsagePoint {
 export interface UsedFiles {
   read: string[];
   bundle: string[];
+  absent: string[];
   changed: string[];
   complete: boolean;
 }

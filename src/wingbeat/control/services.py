@@ -141,7 +141,16 @@ class ControlPlane:
         files = FileVersions(storage, known.is_visible) if known else FileVersions(storage)
         self.inventories = Inventories(storage, partial(stored_outputs, db, settings.org), files)
         versions = SecretVersions(db, reader.current, self.vault.derive("versions of secrets"), task_variables)
-        recovery = Recovery(records, storage, self.inventories, versions, known, settings.namespace, masks)
+        recovery = Recovery(
+            records,
+            storage,
+            self.inventories,
+            versions,
+            known,
+            settings.namespace,
+            masks,
+            can_observe=settings.can_observe,
+        )
         self.cache_entries = recovery.cache_entries
         self.provenances = recovery.provenances
         self.notifier = Notifier(

@@ -26,6 +26,8 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     default_project: str = "default"
     domains: tuple[tuple[str, str], ...] = DOMAINS
     """Id and display name."""
+    can_observe: bool = False
+    """Whether plain tasks of a run that asks for observation get it here."""
     catch_up: int = 1
     """How many runs of each schedule that were missed (no server ran) are made up for, the newest."""
     queues: tuple[str, ...] = ()

@@ -48,6 +48,8 @@ class Observation(msgspec.Struct, frozen=True, omit_defaults=True):
     """Those that it connected to, apart from the server's."""
     problem: str = ""
     """Why the record is incomplete. It then has nothing else."""
+    absent: frozenset[str] = frozenset()
+    """Those of `bundle` that were looked for in vain, and not created either."""
 
     @property
     def changed(self) -> list[str]:
@@ -82,12 +84,14 @@ def combined(parts: Iterable[Observation]) -> Observation:
     files: dict[str, FileUse] = {}
     bundle: set[str] = set()
     addresses: set[str] = set()
+    absent: set[str] = set()
     for part in parts:
         bundle |= part.bundle
         addresses |= part.addresses
+        absent |= part.absent
         for path, use in part.files.items():
             files[path] = _both(files[path], use) if path in files else use
-    return Observation(files, frozenset(bundle), frozenset(addresses))
+    return Observation(files, frozenset(bundle), frozenset(addresses), absent=frozenset(absent))
 
 
 def _both(one: FileUse, other: FileUse) -> FileUse:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -368,6 +369,8 @@ class Assembly(ABC):
 
     def _build_control_plane(self) -> ControlPlane:
         settings = self.settings
+        is_one_machine = self.command == "up" and settings.slurm_folder is None
+        has_plain_tasks = is_one_machine and settings.isolation == "host" and "://" not in self.storage.base_uri
         chosen = ControlSettings(
             endpoint=self.endpoint,
             public_url=settings.links_url,
@@ -388,7 +391,8 @@ class Assembly(ABC):
             start_command=f"wingbeat {self.command}",
             slurm=settings.slurm_folder is not None,
             resource_queue=settings.slurm_default_queue,
-            machine=self.budget if self.command == "up" and settings.slurm_folder is None else None,
+            machine=self.budget if is_one_machine else None,
+            can_observe=has_plain_tasks and sys.platform == "linux",
         )
         options: dict[str, Any] = {
             "secret_key_file": settings.data_dir / "secrets.key",

@@ -93,6 +93,7 @@ class WatchedFiles:
         self._neighbors: set[Path] = set()
         self._matches: dict[str, set[Path]] = {}
         self._began = 0.0
+        self._at_start: dict[Path, FileVersion] = {}
         self._inputs: set[Path] = set()
         self.knows_inputs = False
         """Whether all tasks of the last round were observed."""
@@ -101,6 +102,7 @@ class WatchedFiles:
         self._began, self.knows_inputs = time.time(), False
         self._add_new_files()
         self.accept(list(self._used))
+        self._at_start = self._used.copy()
         self._loaded = {self._main}
         self._neighbors = self._python_files()
 
@@ -118,9 +120,9 @@ class WatchedFiles:
         self._inputs = {path for path in (*read, *bundled) if not _is_our_output(path)}
         self.knows_inputs = complete
         for path in self._inputs.intersection(read) - self._used.keys():
-            self._used[path] = self._current(path)
+            self._used[path] = self._at_start.get(path) or self._current(path)
             with contextlib.suppress(OSError):
-                if path.stat().st_ctime > self._began:
+                if path not in self._at_start and path.stat().st_ctime > self._began:
                     self._used[path] = FileVersion("from before the round")
 
     def possible_outputs(self) -> list[Path]:

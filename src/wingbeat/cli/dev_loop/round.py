@@ -48,6 +48,7 @@ from wingbeat.cli.run import (
 from wingbeat.cli.server import NotFound
 from wingbeat.cli.terminal import echo
 from wingbeat.common.text import safe
+from wingbeat.sdk.bundle_packages import is_scratch
 from wingbeat.sdk.client import bundle_files, launcher, resident
 from wingbeat.sdk.client.following.follower import Follower
 from wingbeat.sdk.client.following.reuse import Plan, reuse_lines
@@ -56,6 +57,9 @@ from wingbeat.sdk.runtime.forking import Preloaded
 
 if TYPE_CHECKING:
     from wingbeat.server.api.outcome import Outcome
+
+_SDK_CONFIG = "config.yaml"
+"""The SDK looks for it in every task."""
 
 
 class Workflow(NamedTuple):
@@ -136,9 +140,13 @@ class RoundSession(RunSession):
         run, own = started_run(connection, result, values), own_arguments(connection, values, arguments)
         plan = printer.plan if printer else None
         outcome = self.follow(run, own=own, link=result.debug_url if values["debug"] else None, plan=plan)
-        if values["observe"]:
-            self._report_used(run)
+        unbundled = self._report_used(run) if values["observe"] else []
         _show_ending(run, outcome, plan)
+        if unbundled and ending.succeeded(outcome):
+            self.warn(
+                f"a task looked for {unbundled[0]}, which is in your project but not in the code bundle, and went on "
+                "without it. Name it in the environment's `include`, or pass it as an input"
+            )
         if ending.succeeded(outcome):
             return Ended(succeeded=True)
         # A recovery searches only the last few runs of a chain, so one that computed nothing must not lengthen it.
@@ -207,12 +215,16 @@ class RoundSession(RunSession):
         self._root = root
         self._report(Bundled({absolute(path): version_of(path) for path in files}, matches_of(patterns)))
 
-    def _report_used(self, run: Run) -> None:
+    def _report_used(self, run: Run) -> list[str]:
+        """Returns the files and folders of the project that tasks have missed in the bundle."""
         with contextlib.suppress(CliError):
             used = run.get("used-files")
             changed = {each for path in map(Path, used["changed"]) for each in (path, path.parent)}
             bundled = [*{absolute(self._root / name) for name in used["bundle"]} - changed]
             self._report(Used([*map(Path, used["read"])], bundled, used["complete"]))
+            missed = (name for name in used["absent"] if name != _SDK_CONFIG and not is_scratch(name))
+            return [name for name in missed if (self._root / name).exists() and not name.endswith(".py")]
+        return []
 
     def _on_follow(self, run: Run, follower: Follower) -> None:
         self._tree = follower.tree

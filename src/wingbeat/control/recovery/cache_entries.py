@@ -28,7 +28,7 @@ from wingbeat.database import Connection, Records
 from wingbeat.engine import CatalogAnswer, parse_template
 from wingbeat.resources import ActionId, ActionPhase, CacheStatus, RunId, TaskAction
 from wingbeat.resources.caps import ANNOTATION_CAPS
-from wingbeat.resources.reuse import LABEL_RERUN
+from wingbeat.resources.reuse import LABEL_OBSERVE, LABEL_RERUN
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_INPUTS, ANNOTATION_RECOVER_FROM
 from wingbeat.storage import Storage
 
@@ -66,7 +66,9 @@ class CacheEntries:
         observer: Observer,
         inventories: Inventories,
         masks: RunMasks,
+        can_observe: bool,
     ) -> None:
+        self._can_observe = can_observe
         self._masks = masks
         self._records = records
         self._provenances = provenances
@@ -152,11 +154,13 @@ class CacheEntries:
         edit = partial(edit_of_task, pickled=inputs.pickled) if with_source else None
         named = named_in(annotations.get(LABEL_RERUN, "")) & earlier.names
         is_same = earlier.missing or earlier.inputs == inputs.digest
+        is_observed = self._can_observe and annotations.get(LABEL_OBSERVE) == "true"
         return Facts(
             request=f"it calls `{min(named)}`" if named else "",
             other_inputs="" if is_same else "an input has another file name, order of keys, or files in its folder",
             comparison=(earlier, await self._observer.observe(earlier, call, edit)),
             in_recovery=ANNOTATION_RECOVER_FROM in annotations,
+            will_be_observed=is_observed and action.spec.task_type == "python",
         )
 
     async def _with_outputs(self, action: TaskAction, entry: Entry, facts: Facts) -> tuple[Chosen, Facts]:

@@ -112,6 +112,8 @@ class Provenance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The name of a task in whose process a debugger has run a command."""
     observed: Observation | None = None
     """None unless all of its tasks have a complete record."""
+    asked_to_observe: bool = False
+    """Whether its run did."""
 
     @property
     def lacks_record(self) -> bool:
@@ -271,6 +273,7 @@ class Provenances:
         own = Provenance(
             run=task.id.run_id, spec=spec, variables=plan.variables, server_variables=given, caps=plan.caps
         )
+        own = replace(own, asked_to_observe=plan.observes)
         if Read.CONTEXT in union.reads:
             if (inputs := await self._digests.read(call.input_uri)) is None:
                 return replace(_lacks_inputs(call), debugged=union.debugged)

@@ -104,6 +104,8 @@ class Recovery:
         images: KnownImages | None,
         namespace: str,
         masks: RunMasks,
+        *,
+        can_observe: bool = False,
     ) -> None:
         provenances = Provenances(records, storage, inventories.versions, namespace)
         observer = Observer(records.database, storage, inventories.versions, secrets, images)
@@ -115,7 +117,7 @@ class Recovery:
         self.provenances = provenances
         self.chains = Chains(records, storage, provenances, observer.states)
         self.review = Review(records, storage, provenances, observer, inventories, self.chains)
-        self.cache_entries = CacheEntries(records, storage, provenances, observer, inventories, masks)
+        self.cache_entries = CacheEntries(records, storage, provenances, observer, inventories, masks, can_observe)
         self._answers = Answers(records, self.review, self.next_specs)
         self._traces = TraceReuse(records, storage, provenances, self.review, self.order)
         self._records = records

@@ -101,6 +101,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """Of all the calls that `order` may mean, if it rests on nothing else."""
     history: History | None = None
     """For an observed result in a recovery. Without it, only the files that were read count."""
+    will_be_observed: bool = False
+    """For the cache. An entry of a plain run would keep the call's files unknown for good."""
     in_recovery: bool = True
     reused_names: frozenset[str] = frozenset()
     """The tasks that the user wants reused."""
@@ -151,6 +153,8 @@ def _reasons(facts: Facts) -> Iterator[RunReason]:
     if facts.comparison:
         yield from _changes(*facts.comparison, facts.reused_names)
         yield RunReason(Cause.FILES, next(_changed_files(*facts.comparison, facts.history), ""))
+        if facts.will_be_observed and not (earlier := facts.comparison[0]).asked_to_observe:
+            yield RunReason(Cause.FILES, f"run {earlier.run.run} did not record which files it used")
     yield RunReason(Cause.CODE, facts.other_code)
     yield RunReason(Cause.LOST_OUTPUTS, facts.lost_outputs)
     yield RunReason(Cause.FILES, facts.changed_outputs)

@@ -78,6 +78,8 @@ class Usage:
         """The new names in each folder."""
         self._moved: set[str] = set()
         self._bundle: set[str] = set()
+        self._written: set[str] = set()
+        """Those of `_bundle` that it has opened for writing, made or removed."""
         self._is_unpacked = False
         self._addresses: set[str] = set()
 
@@ -136,6 +138,8 @@ class Usage:
                 self._is_unpacked = os.path.isfile(path) and not path.endswith(_ARCHIVES)
             if self._is_unpacked:
                 self._bundle.add((folder[len(self._work) :] or "./") if lists else path[len(self._work) :])
+                if intent != READ:
+                    self._written.add(path[len(self._work) :])
         elif not (folder.startswith(self._own) or (path in self._above and not lists) or _is_pseudo(path)):
             file = self._file(folder if lists else path)
             file.intent = max(file.intent, min(intent, WRITTEN) if path.endswith(_SIDE_FILES) else intent)
@@ -202,6 +206,7 @@ class Usage:
             "launches": earlier.get("launches", 0) + 1,
             "files": files,
             "bundle": sorted(self._bundle.union(earlier.get("bundle", ()))),
+            "absent": sorted(name for name in self._bundle - self._written if not stamp_of(self._work + name)),
             "addresses": sorted(self._addresses.union(earlier.get("addresses", ()))),
         }
 

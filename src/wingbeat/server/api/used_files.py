@@ -21,6 +21,8 @@ class UsedFiles(msgspec.Struct):
     """Also those that were looked for in vain, and none that the run has changed."""
     bundle: list[str]
     """The paths that it used in its code bundle."""
+    absent: list[str]
+    """Those of them that were not there."""
     changed: list[str]
     complete: bool
     """Whether all its tasks were observed."""
@@ -43,4 +45,6 @@ async def used_files(records: Records, provenances: Provenances, storage: str, r
     files = {path: use for path, use in found.files.items() if not path.startswith((*_NOT_WATCHED, storage))}
     read = [path for path, use in files.items() if use.access is Access.READ and use.state != FOLDER]
     changed = [path for path, use in files.items() if use.access is not Access.READ]
-    return UsedFiles(read, sorted(found.bundle), changed, None not in parts)
+    # A reader of SQLite makes and removes this file, and other programs commit to it alone.
+    read += sorted({f"{path}-wal" for path in read}.intersection(changed))
+    return UsedFiles(read, sorted(found.bundle), sorted(found.absent), changed, None not in parts)
