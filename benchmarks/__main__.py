@@ -31,6 +31,7 @@ PROGRAMS = (
     "reuse",
     "sandbox",
     "bucket_proxy",
+    "backup",
     "libraries",
     "soak",
     "console",

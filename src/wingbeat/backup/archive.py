@@ -6,7 +6,7 @@ data/...              the data folder
 storage/...           the storage folder, unless storage is a bucket or was left out
 end                   empty; proves that nothing was cut off
 
-A directory follows its content, so that it can be made read-only. Gzip's checksum covers everything.
+A directory follows its content, so that it can be made read-only. Gzip's checksums cover everything.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from typing import IO, Any
 import msgspec
 
 from wingbeat.backup import BackupError
+from wingbeat.backup.compression import Compressor
 from wingbeat.sdk.filesystem.walker import OnError, open_file, raise_errors, reporting
 
 FORMAT = 1
@@ -71,7 +72,7 @@ class _Format(msgspec.Struct):
 class Writer:
     """Writes tar blocks itself: `TarFile` keeps every header in memory, and fails on a file that shrinks."""
 
-    def __init__(self, stream: gzip.GzipFile) -> None:
+    def __init__(self, stream: Compressor) -> None:
         self._stream = stream
 
     def add_bytes(self, name: str, data: bytes) -> None:
@@ -115,6 +116,7 @@ class Writer:
     def finish(self) -> None:
         self.add_bytes(END, b"")
         self._stream.write(bytes(2 * tarfile.BLOCKSIZE))
+        self._stream.flush()
 
 
 class _BoundedGzip(gzip.GzipFile):

@@ -7,7 +7,6 @@ afterwards, so the files that are copied next include what the snapshot needs.
 from __future__ import annotations
 
 import datetime as dt
-import gzip
 import os
 import stat
 import tempfile
@@ -19,6 +18,7 @@ import msgspec
 from wingbeat import __version__
 from wingbeat.backup import BackupError
 from wingbeat.backup.archive import FORMAT, FORMAT_WITHOUT_STORAGE, MANIFEST, Manifest, Writer
+from wingbeat.backup.compression import Compressor
 from wingbeat.backup.files import is_excluded
 from wingbeat.backup.tables import columns_of, connect, migrations_of, sqlite_path
 from wingbeat.sdk.filesystem.trees import MOUNT_STAGING
@@ -57,12 +57,11 @@ def create_backup(
     handle, partial = tempfile.mkstemp(dir=target.parent, prefix=f".{target.name}.")
     try:
         with open(handle, "wb") as file:
-            with gzip.GzipFile("", "wb", compression, file) as stream:
-                writer = Writer(stream)
-                manifest = _add_database(writer, settings, storage, FORMAT_WITHOUT_STORAGE if left_out else FORMAT)
-                shared = settings.images_folder if settings.slurm_folder else None
-                _add_files(writer, folders, database, on_unreadable, left_out, shared)
-                writer.finish()
+            writer = Writer(Compressor(file, compression))
+            manifest = _add_database(writer, settings, storage, FORMAT_WITHOUT_STORAGE if left_out else FORMAT)
+            shared = settings.images_folder if settings.slurm_folder else None
+            _add_files(writer, folders, database, on_unreadable, left_out, shared)
+            writer.finish()
             file.flush()
             os.fsync(handle)
         Path(partial).replace(target)
