@@ -130,6 +130,10 @@ def test_the_traceback_of_an_exception_group_has_its_members():
     assert list(LogReader().read([(1, line, False, True) for line in lines])) == []
 
 
+def test_the_start_of_a_reusable_call_is_not_shown():
+    assert list(LogReader().read([(1, "attempt 1 started, in the reused process 7", True, True)])) == []
+
+
 def test_pieces_become_one_line_and_a_progress_bar_keeps_only_its_last_state():
     reader = LogReader()
     assert list(reader.read([(1, "attempt 1 started, pid 7", True, True), (2, "one ", False, False)])) == []

@@ -9,7 +9,7 @@ from ...text.terminal_text import as_displayed, safe
 
 MAX_LINE = 16_000
 MAX_MESSAGE_LINES = 500_000
-_STARTED = re.compile(r"attempt \d+ started, pid \d+")
+_STARTED = re.compile(r"attempt \d+ started, (pid|in the reused process) \d+")
 _SDK_RECORD = re.compile(r"(?:\[[\w.-]+\]\[[\w.-]+\] )?\[flyte\] [A-Z]+ (.*)")
 _ROUTINE = ("Flyte runtime started for action", "Flyte runtime completed for action")
 """The SDK logs these as warnings in each job and pod."""
