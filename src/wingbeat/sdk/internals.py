@@ -17,7 +17,17 @@ from .replay.hooks import SUSPENSION_NEEDS
 from .replay.paths import FEATURE as PATHS
 from .replay.paths import NEED as PATHS_NEED
 from .reusable.execution import NEEDS
-from .runtime import bucket_proxy, dependencies, links, optimizations, queues, termination, unpickling
+from .runtime import (
+    bucket_proxy,
+    call_specs,
+    dependencies,
+    links,
+    optimizations,
+    passed_frames,
+    queues,
+    termination,
+    unpickling,
+)
 from .runtime.masking import NEEDS as MASKING_NEEDS
 from .values import hooks as values
 
@@ -143,6 +153,10 @@ FEATURES = {
     "task preloading": Feature(_loaders("a0"), "every task imports its libraries itself"),
     "app preloading": Feature(_loaders("fserve"), "every app replica imports its libraries itself"),
     **{name: Feature(needs, "tasks start more slowly") for name, needs in optimizations.NEEDS.items()},
+    call_specs.FEATURE: Feature(call_specs.NEEDS, "each call of a task or trace is slower"),
+    passed_frames.FEATURE: Feature(
+        passed_frames.NEEDS, "a parent stores each data frame again, and the next task misses the cache"
+    ),
     "type plugins on first use": Feature(
         (
             "def flyte.types:_load_custom_type_transformers()!",

@@ -22,6 +22,7 @@ from ..guards import SdkIncompatible, install_or_refuse, refusal, refuse_calls
 from ..needs import replace, replace_coroutine, unmet
 from ..runtime.arguments import ignored_arguments
 from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
+from ..runtime.call_specs import install as install_call_specs
 from ..runtime.dependencies import install as install_dependencies
 from ..runtime.dependencies import launch_options
 from ..runtime.folder_uploads import FEATURE as UPLOADS
@@ -35,6 +36,7 @@ from ..runtime.output_masking import install as mask_output
 from ..runtime.packages import FEATURE as PACKAGES
 from ..runtime.packages import NEEDS as PACKAGE_NEEDS
 from ..runtime.packages import install as install_packages
+from ..runtime.passed_frames import install as install_passed_frames
 from ..runtime.queues import FEATURE as QUEUES
 from ..runtime.queues import NEEDS as QUEUE_NEEDS
 from ..runtime.queues import install as install_queues
@@ -490,6 +492,8 @@ def install() -> str:
         install_or_refuse(PACKAGES, PACKAGE_NEEDS, install_packages)
         install_or_refuse(UPLOADS, UPLOAD_NEEDS, install_uploads)
         install_or_refuse(VALUES, VALUE_NEEDS, install_values)
+        install_call_specs()
+        install_passed_frames()
         install_aborts()
         state.update(problem=unmet(NEEDS), options=_options, is_relaunch=_is_relaunch)
         if state["problem"]:
