@@ -3,6 +3,7 @@
 import configparser
 import contextlib
 import contextvars
+import dataclasses
 import decimal
 import functools
 import hashlib
@@ -17,6 +18,7 @@ import random
 import sqlite3
 import sys
 import threading
+import typing
 
 import click
 import httpx
@@ -231,3 +233,33 @@ def test_a_snapshot_does_not_load_a_library_that_the_sdk_imports_lazily(name, tm
     snapshot = Snapshot(lambda: None, (), {})
     assert (snapshot.changes().variable, snapshot.changed_generators()) == ("", {})
     assert not (tmp_path / "loaded").exists()
+
+
+@dataclasses.dataclass
+class Line:
+    tags: list[str]
+
+
+class Pair(typing.NamedTuple):
+    tags: list[str]
+
+
+class Note(pydantic.BaseModel):
+    tags: list[str]
+    _seen: int = 0
+
+
+@pytest.mark.parametrize("kind", [Line, Pair, Note])
+@pytest.mark.parametrize("container", [list, tuple, lambda rows: dict(enumerate(rows))], ids=["list", "tuple", "dict"])
+def test_a_change_of_one_row_in_a_table_of_records_is_noticed(kind, container):
+    table = container([kind(tags=[str(number)]) for number in range(5000)])
+
+    def trace():
+        return table[0]
+
+    changes = [lambda: table[1500].tags.append("new")] + [lambda: setattr(table[7], "_seen", 1)] * (kind is not Pair)
+    for change in changes:
+        snapshot = Snapshot(trace, (), {})
+        assert snapshot.changes().variable == ""
+        change()
+        assert snapshot.changes().variable == "table"

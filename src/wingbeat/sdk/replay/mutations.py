@@ -8,6 +8,7 @@ import functools
 import gc
 import inspect
 import itertools
+import operator
 import os
 import pickle
 import sys
@@ -408,6 +409,40 @@ class _Checksum:
             raise OverflowError
 
 
+class _Table(NamedTuple):
+    """A list, tuple or dict whose values are records of one class. The pickler reads them without calling Python."""
+
+    container: Any
+    state_of: Callable[[Any], Any]
+
+    def reduced(self) -> tuple[Any, ...]:
+        if type(self.container) is dict:
+            return tuple, (), None, None, zip(self.container, map(self.state_of, self.container.values()), strict=True)
+        return tuple, (), None, map(self.state_of, self.container)
+
+
+def _as_table(value: Any, limit: int) -> Any:
+    """The value itself if it is none. Each row takes two of the `limit` bytes at least."""
+    if type(value) not in (list, tuple, dict):
+        return value
+    kinds = set(map(type, itertools.islice(value.values() if type(value) is dict else value, limit // 2)))
+    state_of = _state_of_records(kinds.pop()) if len(kinds) == 1 else None
+    return _Table(value, state_of) if state_of else value
+
+
+@functools.lru_cache(maxsize=256)
+def _state_of_records(kind: Any) -> Callable[[Any], Any] | None:
+    """Only for the project's dataclasses, models and named tuples, if each of their attributes counts."""
+    names = [name for each in kind.__mro__ for name in vars(each)]
+    if not is_own(kind.__module__) or issubclass(kind, (dict, list, set)) or any(_is_cached(kind, x) for x in names):
+        return None
+    if "__pydantic_private__" in names:
+        return operator.attrgetter("__dict__", "__pydantic_private__")
+    if "__dataclass_fields__" in names and "__slots__" not in names:
+        return vars
+    return tuple if issubclass(kind, tuple) and "__dict__" not in names else None
+
+
 class _Pickler(pickle.Pickler):
     """Writes what counts as the state of a value. Its output is only compared, and cannot be loaded."""
 
@@ -416,6 +451,8 @@ class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if value is tuple:
             return NotImplemented
+        if type(value) is _Table:
+            return value.reduced()
         if isinstance(value, (type, types.ModuleType)) or inspect.isroutine(value):
             return tuple, (getattr(value, "__name__", ""),)
         kind = type(value)
@@ -489,9 +526,9 @@ def _fingerprint(value: Any, *, is_argument: bool = False) -> Any:
         return [value]  # In a list, a NaN equals itself.
     if value is os.environ:
         return dict(value)
-    checksum = _Checksum(ARGUMENT_BYTES if is_argument else VARIABLE_BYTES)
+    checksum = _Checksum(limit := ARGUMENT_BYTES if is_argument else VARIABLE_BYTES)
     pickler = _Pickler(checksum, protocol=5)
     pickler.is_argument = is_argument
     with contextlib.suppress(Exception):  # Pickling runs the code of its classes.
-        pickler.dump(value)
+        pickler.dump(_as_table(value, limit))
     return checksum.value, len(value) if issubclass(type(value), (list, dict, set)) else 0
