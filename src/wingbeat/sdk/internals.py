@@ -23,13 +23,13 @@ from .runtime import (
     dependencies,
     links,
     optimizations,
-    passed_frames,
     queues,
     termination,
     unpickling,
 )
 from .runtime.masking import NEEDS as MASKING_NEEDS
 from .values import hooks as values
+from .values import passed_frames
 
 
 class Feature(NamedTuple):

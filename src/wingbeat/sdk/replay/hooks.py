@@ -36,7 +36,6 @@ from ..runtime.output_masking import install as mask_output
 from ..runtime.packages import FEATURE as PACKAGES
 from ..runtime.packages import NEEDS as PACKAGE_NEEDS
 from ..runtime.packages import install as install_packages
-from ..runtime.passed_frames import install as install_passed_frames
 from ..runtime.queues import FEATURE as QUEUES
 from ..runtime.queues import NEEDS as QUEUE_NEEDS
 from ..runtime.queues import install as install_queues
@@ -47,6 +46,7 @@ from ..values.hooks import FEATURE as VALUES
 from ..values.hooks import NEEDS as VALUE_NEEDS
 from ..values.hooks import install as install_values
 from ..values.hooks import legacy_rule
+from ..values.passed_frames import install as install_passed_frames
 from .aborts import install as install_aborts
 from .bodies import original_of
 from .branches import current, current_launch, hidden, refuse_leftover

@@ -16,8 +16,8 @@ import weakref
 from typing import Any, NamedTuple
 
 from ..needs import replace_coroutine, unmet
-from ..values.hooks import legacy_rule
-from .deferred import after_import
+from ..runtime.deferred import after_import
+from .hooks import legacy_rule
 
 FEATURE = "data frames that are passed on"
 _MODULE = "flyte.io._dataframe.dataframe"
