@@ -24,7 +24,7 @@ VALUES = {
     "networkPolicy": {"clients": [{"ipBlock": {"cidr": "10.250.0.0/24"}}, {"ipBlock": {"cidr": "10.244.0.1/32"}}]},
 }
 """The tests reach the Service from outside the cluster."""
-PODS = {"default-cpus": "100m", "default-memory": "400Mi"}
+PODS = {"default-cpus": "100m", "default-memory": "400Mi", "co-pilot": {"image": base_image.NAME, "cpu": "100m"}}
 TEMPLATE = {"default-pod-template-name": "tests"}
 ACTIVATED = ("FLYTE", "WINGBEAT_", "SSL_CERT_FILE")
 
