@@ -16,6 +16,7 @@ import msgspec
 import pytest
 from flyteidl2.app.app_definition_pb2 import IngressConfig, SecurityContext, Spec
 from flyteidl2.core.literals_pb2 import KeyValuePair
+from flyteidl2.core.security_pb2 import Secret
 from flyteidl2.core.tasks_pb2 import ContainerPort
 from tests.support.waiting import until
 
@@ -46,6 +47,7 @@ class Server(http.server.ThreadingHTTPServer):
     address_family = socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET
 if sys.argv[2:]:
     beside = socket.create_server(("::", int(os.environ["PORT"])), family=socket.AF_INET6)
+print("key", os.environ["API_KEY"], file=sys.stderr, flush=True)
 print("endpoint", os.environ["_U_EP_OVERRIDE"], file=sys.stderr, flush=True)
 Server((sys.argv[1], int(os.environ["PORT"])), Handler).serve_forever()
 """
@@ -55,7 +57,9 @@ Server((sys.argv[1], int(os.environ["PORT"])), Handler).serve_forever()
 def convert(make):
     def convert(number=1, credential=0, **fields):
         contract = Contract(endpoint="http://wingbeat:8090", apps_namespace="team", signing_key=b"key")
-        settings = make.settings(contract=contract, cluster=Templates(TemplateSettings()), requires_auth=True)
+        settings = make.settings(
+            contract=contract, cluster=Templates(TemplateSettings(secrets_webhook=True)), requires_auth=True
+        )
         spec = Spec(**{"container": container(), **fields})
         return revision(APP, spec, settings, label="web-shop-development", number=number, credential=credential)
 
@@ -106,13 +110,15 @@ class Pod:
         (folder / "fserve").write_text(FSERVE)
         (folder / "fserve").chmod(0o755)
 
-    def start(self, *, strict=True, **fields):
+    def start(self, *, strict=True, security_context=None, **fields):
         """As Knative and the kubelet would."""
         protection = Protection(GUARD, strict=strict)
-        made = self._convert(container=container(ports=[ContainerPort(container_port=self.port)], **fields))
+        own = container(ports=[ContainerPort(container_port=self.port)], **fields)
+        made = self._convert(container=own, security_context=security_context)
         secret, self.processes = protection.secret_values(protection.marked(made)), {}
         for each in written(made, None, protection)["spec"]["containers"]:
             env = {entry["name"]: entry.get("value") or secret.get(entry["name"], "") for entry in each["env"]}
+            env["API_KEY"] = "from-the-webhook"
             env["PATH"] = f"{self.folder}:{Path(sys.executable).parent}:{os.defpath}"
             if "ports" in each:
                 self.serving, self.url = each, f"http://127.0.0.1:{each['ports'][0]['containerPort']}"
@@ -170,6 +176,11 @@ def test_only_a_request_with_this_apps_proof_reaches_it(pod, monkeypatch):
     assert pod.get(f"{guard.PROBES}%2E%2E/%2E%2E/refused").status_code == 503
     assert "refused" not in pod.log() and "endpoint http://wingbeat:8090/***" in pod.log()
     assert pod.log().partition("endpoint ")[2].partition("\n")[0].endswith("/***")
+
+
+def test_its_declared_secret_is_masked_in_the_log(pod):
+    pod.start(args=FSERVED, security_context=SecurityContext(secrets=[Secret(key="api", env_var="API_KEY")]))
+    until(lambda: "key ***" in pod.log(), 60, pod.log)
 
 
 def test_in_one_namespace_a_call_without_a_proof_names_no_user(pod):

@@ -18,6 +18,7 @@ from wingbeat.apps.knative.objects import NUMBER, PROTECTION, protection_of
 from wingbeat.apps.knative.template import Json, primary_container
 from wingbeat.apps.specs import parse
 from wingbeat.plugins.pod.credentials import from_secret
+from wingbeat.plugins.pod.patched import name_secrets
 from wingbeat.sdk.bundle import bundle
 
 COMMAND = "wingbeat.dev/command"
@@ -70,8 +71,10 @@ class Protection:
         result = copy.deepcopy(result)
         pod, guarded = result["spec"], self._guards(revision)
         credentials.extract(result, revision.label)
-        own = primary_container(pod, primary := parse(revision.spec).pod.primary_container_name)
-        wrapped = _wrap(own, revision, revision.port if guarded else 0)
+        spec = parse(revision.spec)
+        own = primary_container(pod, primary := spec.pod.primary_container_name)
+        if wrapped := _wrap(own, revision, revision.port if guarded else 0):
+            name_secrets(own, spec)
         if self._guard and guarded:
             key = from_secret(guard.KEY_VARIABLE, credentials.secret_name(revision.label))
             guard.add_proxy(pod, own, revision, image=self._guard.image, key=key, strict=self._strict, wrapped=wrapped)

@@ -1,6 +1,6 @@
 """Runs an app's command in its own container: `python3 -ISc BUNDLE PORT COMMAND...`. Standard library only.
 
-It masks the app's credential in everything that the app and its subprocesses print. With a PORT other than 0, it also
+It masks the app's credentials in everything that the app and its subprocesses print. With a PORT other than 0, it also
 makes them listen on that port on the loopback interface only, whatever address they ask for, so that other pods can
 reach the app only through `guard.py`'s proxy. That needs no privileges, and works for programs in any language.
 """

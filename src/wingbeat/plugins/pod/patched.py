@@ -24,7 +24,7 @@ def run_patched(container: Json, program: str, patch: ModuleType) -> bool:
 
 
 def name_secrets(container: Json, template: Any) -> None:
-    """Tell our patches which variables and files hold the secrets of a `core.TaskTemplate`."""
+    """Tell our patches which variables and files hold the secrets of a `core.TaskTemplate`, or of an app's `Spec`."""
     sources = secret_sources(template)
     kept = [each for each in container["env"] if each["name"] not in sources]
     container["env"] = [*kept, *({"name": name, "value": escape(value)} for name, value in sources.items())]

@@ -33,6 +33,7 @@ _FORBIDDEN_SPEC = re.compile(r"violates PodSecurity|failed quota: \S+ must speci
 _NOT_READY = re.compile(r'not yet ready to handle request|serviceaccount "default" not found')
 _INVALID = {400: "BadRequest", 413: "EntityTooLarge", 422: "InvalidResource"}
 _DENIED = "RuntimeFailure"
+_POD_SECURITY = "; remove that from the pod template, or ask the administrator for a lower level in this namespace"
 _ADVICE = {
     "EntityTooLarge": "; pass large values as inputs or files, not in env_vars, commands or pod templates",
     "ResourcesExceedQuota": "; that is more than the whole quota, so request less, or have the quota raised",
@@ -93,7 +94,8 @@ def refused(error: ApiError | Unreachable, kind: str, name: str) -> Transition:
             return _wait(f"an admission webhook for the {kind} is not responding: {answer}")
         return _wait(f"the cluster does not accept the {kind} yet: {answer}")
     if code := permanent_code(error):
-        return _permanent_failure(code, f"the cluster rejected the task's {kind}: {error}")
+        advice = _POD_SECURITY if "violates PodSecurity" in error.message else ""
+        return _permanent_failure(code, f"the cluster rejected the task's {kind}: {error}{advice}")
     if already_exists(error):
         return Transition(phase=PluginPhase.QUEUED, reason=f"{kind} {name} already exists", again=True)
     if error.status == 409 or (error.status == 403 and _NOT_READY.search(error.message)):
