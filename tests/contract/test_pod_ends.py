@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+from urllib.error import HTTPError
 
 import pytest
 from tests.support.waiting import until
@@ -103,7 +104,9 @@ def pods(chosen):
     """New pods get a short grace period, and a volume that a test can overfill."""
     pods, path = Pods(chosen.server), f"{NAMESPACE}/podtemplates/tests"
     before = pods.get(path)["template"]
-    pods.api.request("DELETE", f"{NAMESPACE}/pods?labelSelector=wingbeat.dev/reusable&gracePeriodSeconds=1")
+    for pod in pods.list("wingbeat.dev/reusable"):  # One request for all of them can time out.
+        with contextlib.suppress(HTTPError):  # It may have ended meanwhile.
+            pods.api.request("DELETE", f"{NAMESPACE}/pods/{pod['metadata']['name']}?gracePeriodSeconds=1")
     until(lambda: not pods.list("wingbeat.dev/reusable"), 120, lambda: "idle workers of other tests are still there")
 
     def edit(found):
