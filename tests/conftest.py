@@ -9,6 +9,7 @@ import itertools
 import os
 import signal
 import subprocess
+import sys
 import uuid
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -23,6 +24,10 @@ if TYPE_CHECKING:
     from kubernetes_server import ApiServer
 
     from wingbeat.kubernetes import Client
+
+# Wingbeat has a pytest plugin, so pytest would compile all of its modules again, in every process, to rewrite asserts.
+for hook in sys.meta_path:
+    getattr(hook, "_must_rewrite", set()).discard("wingbeat")
 
 # As in scripts/setup.sh: image builds in tests trust the system's certificate authorities.
 os.environ.setdefault("UV_SYSTEM_CERTS", "1")

@@ -115,6 +115,9 @@ PARSED_ONLY = {
     # They are for Kubernetes.
     "wingbeat projects manifests _ --namespace _ --values FILE": f"birds wingbeat {shlex.quote(__file__)}",
     "wingbeat run --endpoint _ hello.py main": "http://wingbeat:8090",
+    # test_debugger.py and test_dev_apps.py run them in a terminal.
+    "wingbeat debug _": "done",
+    "wingbeat apps stop _": "web",
     # They repeat the user's own arguments.
     "flyte serve": "",
     "wingbeat _ _": "run --cap-resources",

@@ -38,6 +38,7 @@ def facts(earlier=None, call=None, now=None, **fields):
 
 CHANGES = {
     "failure": (Cause.FAILURE, facts(failed_in="first")),
+    "debugger": (Cause.DEBUGGED, facts({"debugged": "fit"})),
     "request": (Cause.REQUEST, facts(request="asked")),
     "inputs": (Cause.INPUTS, facts(other_inputs="other")),
     "records": (Cause.MISSING, facts({"missing": "gone"})),

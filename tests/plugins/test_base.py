@@ -56,7 +56,7 @@ def test_reasons_are_masked_unless_a_built_in_plugin_has_worded_them():
 
 
 def test_on_slurm_the_engine_takes_the_slot_and_unknown_types_stay_with_the_local_plugin():
-    inner = ProcessPlugin(None, None, None, mock.Mock())
+    inner = ProcessPlugin(None, mock.Mock(), None, mock.Mock())
     plugin = OnSlurm(inner, None, None, ["slurm"])
     assert inner.uses_machine and inner.fallback_types
     assert (plugin.uses_machine, plugin.fallback_types, plugin.task_types) == (False, (), ("slurm",))
