@@ -34,7 +34,7 @@ async def waits(folder: str) -> str:
     on_both_workers()
     started = pathlib.Path(folder, "started")
     if not started.exists():
-        os.system("printenv _U_EP_OVERRIDE")
+        os.system("echo $_U_EP_OVERRIDE")
         print("waiting with two workers", flush=True)
         started.touch()
         time.sleep(3600)
