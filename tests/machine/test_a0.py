@@ -182,3 +182,37 @@ async def test_a_task_that_calls_no_other_starts_no_controller_thread(folders, t
             await ended(machine, mode, 60)
         assert outputs(bundle, mode) == ["outputs.pb"]
         assert any("ControllerThread" in line for line in folders.output(mode)) is expected
+
+
+CONVERTING = """
+import dataclasses, sys
+import flyte, pydantic
+from flyte.types import TypeEngine
+
+before = set(sys.modules)
+env = flyte.TaskEnvironment(name="e")
+
+@dataclasses.dataclass
+class Order:
+    items: dict[str, int]
+
+class Invoice(pydantic.BaseModel):
+    lines: list[str]
+
+@env.task
+async def convert() -> int:
+    for value in (Order({"tea": 2}), Invoice(lines=["tea"])):
+        literal = await TypeEngine.to_literal(value, type(value), TypeEngine.to_literal_type(type(value)))
+        assert await TypeEngine.to_python_value(literal, type(value)) == value
+    print("imported", sorted(set(sys.modules) - before))
+    return 1
+"""
+
+
+async def test_a_forked_task_imports_nothing_to_convert_a_dataclass_or_a_model(
+    folders: Folders, tmp_path: Path
+) -> None:
+    async with folders.running(mode="zygote") as machine:
+        await machine.launch(a0(folders, pack(tmp_path, {"tiny_tasks.py": CONVERTING}), "good", "convert"))
+        await ended(machine, "good", 60)
+        assert folders.output("good") == ["imported []"]

@@ -31,9 +31,12 @@ PRELOAD = (
     "flyte.git",
     "flyte.remote._client.auth._interceptors.default_metadata",
     "flyte.remote._client.auth._interceptors.retry",
+    "flyte.storage._parallel_reader",
+    "flyte.types._pydantic_schema_plugin",
     "opentelemetry.metrics",
     "opentelemetry.propagate",
     "opentelemetry.trace",
+    "pydantic._internal._dataclasses",
     "pyqwest._glue",
 )
 """A fork needs the first six. The others only save time, and are skipped if missing."""

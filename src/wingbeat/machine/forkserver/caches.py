@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 import importlib.metadata
 import sys
@@ -27,6 +28,16 @@ def cache_parsers(command: Any) -> None:
     with contextlib.suppress(Exception):  # other versions
         command.make_parser(command.context_class(command))
         sys.modules["fsspec.utils"].get_protocol("/")
+
+
+def cache_converters() -> None:
+    """The libraries that convert dataclasses and Pydantic models generate much of their own code on first use."""
+    with contextlib.suppress(Exception):  # other versions
+        fields = {"number": int, "names": list[str], "shares": dict[str, float], "note": str | None}
+        sample = dataclasses.make_dataclass("Sample", fields.items(), namespace={"__module__": __name__})
+        importlib.import_module("mashumaro.jsonschema").build_json_schema(sample).to_dict()
+        model = sys.modules["pydantic"].create_model("Sample", **{name: (kind, ...) for name, kind in fields.items()})
+        model.model_json_schema()
 
 
 def _metadata_finders() -> list[Any]:

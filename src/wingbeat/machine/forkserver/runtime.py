@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from ...sdk.runtime import ports, type_plugins
 from ...sdk.runtime.imports import IMPORTS
 from ..system import host
-from .caches import cache_entry_points, cache_parsers, cache_protocol_members
+from .caches import cache_converters, cache_entry_points, cache_parsers, cache_protocol_members
 from .child import SDK_PROGRAMS, Environment, exit_after, needs_fresh_interpreter, reopen_stderr, run_program
 from .loading import enclosing
 from .reimports import Excluded, Preloaded
@@ -72,6 +72,7 @@ class Runtime:
             type_plugins.defer()
             cache_protocol_members()
             cache_parsers(self.sdk.main)
+            cache_converters()
             IMPORTS.prepare()
         self._freeze()
         self.preloaded: Preloaded | None = None
