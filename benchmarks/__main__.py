@@ -24,6 +24,7 @@ PROGRAMS = (
     "growth",
     "idle",
     "cost",
+    "isolated_map",
     "steps",
     "value_check",
     "suspended",
