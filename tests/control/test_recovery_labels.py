@@ -187,14 +187,27 @@ async def test_a_file_that_was_stored_again_counts_by_name_and_content(
     plane, monkeypatch, name, content, limit, reused
 ):
     monkeypatch.setattr("wingbeat.control.recovery.input_digests.CONTENT_BYTES", limit)
-    await plane.storage.put(old := plane.storage.join("raw", "1", "a.csv"), b"1,2")
-    await plane.storage.put(new := plane.storage.join("raw", "2", name), content)
+    await plane.storage.put(old := plane.storage.join("raw", "1" * 32, "a.csv"), b"1,2")
+    await plane.storage.put(new := plane.storage.join("raw", "2" * 32, name), content)
     await plane.create("first")
     await computed(plane, "old", {"scalar": {"blob": {"uri": old}}})
     await plane.create("second", run_spec=labelled())
     await given(plane, "second", "new", {"scalar": {"blob": {"uri": new}}})
     await plane.enqueue("second", "new")
     assert await runs(plane, "second", "new") != reused
+
+
+@pytest.mark.parametrize("folder", ["tables", "1" * 32], ids=["fixed path", "stored folder"])
+async def test_equal_files_in_folders_that_the_user_has_named_are_other_inputs(plane, folder):
+    old, new = (plane.storage.join("raw", folder, day, "part.csv") for day in ("day=1", "day=2"))
+    for uri in (old, new):
+        await plane.storage.put(uri, b"1,2")
+    await plane.create("first")
+    await computed(plane, "old", {"scalar": {"blob": {"uri": old}}})
+    await plane.create("second", run_spec=labelled())
+    await given(plane, "second", "new", {"scalar": {"blob": {"uri": new}}})
+    await plane.enqueue("second", "new")
+    assert await runs(plane, "second", "new")
 
 
 async def test_a_file_that_was_overwritten_at_its_fixed_path_is_another_input(plane, make):

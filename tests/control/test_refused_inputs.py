@@ -19,21 +19,22 @@ def inputs_with(uri):
 
 
 async def test_a_folder_that_cannot_be_listed_counts_as_changed(store):
-    store.add(f"{BASE}/tables/day/file")
-    digests, inputs = InputDigests(store.storage), inputs_with(folder := f"{BASE}/tables/day")
+    store.add(f"{BASE}/{'0' * 32}/day/file")
+    digests, inputs = InputDigests(store.storage), inputs_with(folder := f"{BASE}/{'0' * 32}/day")
     versions = FileVersions(store.storage)
     assert await versions.of("default", [folder], "before") != UNKNOWN
-    before = await digests.shape(inputs)
-    store.add(f"{BASE}/tables/day//late")
+    before = await digests.shape(inputs, "default")
+    store.add(f"{BASE}/{'0' * 32}/day//late")
     assert await versions.of("default", [folder], "after") == UNKNOWN
-    assert await digests.shape(inputs) != before
+    assert await digests.shape(inputs, "default") != before
 
 
 async def test_an_archived_file_equals_no_other(store):
-    old, new = f"{BASE}/old/file", f"{BASE}/new/file"
+    old, new = f"{BASE}/{'1' * 32}/file", f"{BASE}/{'2' * 32}/file"
     for uri in (old, new):
         store.add(uri)
     digests = InputDigests(store.storage)
-    assert await digests.content(inputs_with(old)) == await digests.content(inputs_with(new))
+    assert await digests.content(inputs_with(old), "default") == await digests.content(inputs_with(new), "default")
     store.refuse(old, *ARCHIVED)
-    assert await digests.content(inputs_with(old)) != await digests.content(inputs_with(new))
+    digests = InputDigests(store.storage)
+    assert await digests.content(inputs_with(old), "default") != await digests.content(inputs_with(new), "default")

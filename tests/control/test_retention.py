@@ -27,7 +27,7 @@ from wingbeat.stores import MetadataPatch, Selector
 NOW = dt.datetime(2026, 1, 2, 3, 4, 5, tzinfo=dt.UTC)
 MONTH = 30 * 86400.0
 ALL = RetentionPolicy(runs=MONTH, uploads=MONTH)
-ADD_ENTRY = "INSERT INTO cached_outputs VALUES (?, ?, ?, ?, ?, ?, '', NULL)"
+ADD_ENTRY = "INSERT INTO cached_outputs VALUES (?, ?, ?, ?, ?, ?, '', NULL, NULL, NULL)"
 
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])

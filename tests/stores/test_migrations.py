@@ -52,8 +52,9 @@ async def test_cache_entries_of_an_earlier_release_stay_without_a_provenance(ope
         c.execute("DROP TABLE cached_outputs")
         c.execute("ALTER TABLE released RENAME TO cached_outputs")
         c.execute("INSERT INTO cached_outputs VALUES (?, ?, ?, ?, ?, ?)", entry)
-        c.execute("DELETE FROM schema_migrations WHERE number = 34")
+        c.execute("DROP INDEX cache_reservations_by_holder")
+        c.execute("DELETE FROM schema_migrations WHERE number IN (34, 36)")
 
     await (await open_db()).write(store_as_released)
     rows = await (await open_db()).read(lambda c: c.query("SELECT * FROM cached_outputs"))
-    assert list(map(tuple, rows)) == [(*entry, "", None)]
+    assert list(map(tuple, rows)) == [(*entry, "", None, None, None)]

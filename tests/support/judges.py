@@ -21,6 +21,9 @@ class NewestEntry:
     async def context_of(self, action: TaskAction) -> str:
         return ""
 
+    async def content_key(self, action: TaskAction) -> None:
+        return None
+
     async def choose(self, action: TaskAction, entries: Sequence[Entry]) -> Chosen:
         entry, interface = entries[0], parse_template(action.spec.task_template).interface
         return Chosen(entry, await self._inventories.check(entry.outputs_uri, interface, entry.has_inventory))

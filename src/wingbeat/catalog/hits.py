@@ -28,6 +28,7 @@ class Entry(NamedTuple):
     has_inventory: Expected
     provenance: bytes | None = None
     """How the outputs were computed; see `Judge`."""
+    key: str = ""
 
 
 class Chosen(NamedTuple):
@@ -54,22 +55,25 @@ class Hits:
         if parse_template(action.spec.task_template).interface.outputs.variables:
             await asyncio.wait([self._inventories.record(f"{output_uri}/outputs.pb")], timeout=WAIT_SECONDS)
 
-    async def reuse(self, action: TaskAction, entry: Entry, prefix: str, choose: Choose | None = None) -> CatalogAnswer:
-        """`entry` is the newest. Without `choose`, it is used if its data is complete."""
-        choose = choose or partial(self._if_complete, action, entry)
+    async def reuse(self, action: TaskAction, entry: Entry, prefix: str) -> CatalogAnswer:
+        """Uses `entry` if its data is complete."""
+        return await self.reuse_chosen(partial(self._if_complete, action, entry), prefix, entry.source)
+
+    async def reuse_chosen(self, choose: Choose, prefix: str, source: str = "") -> CatalogAnswer:
+        """`source` is that of the newest entry, if it is known."""
         try:
             async with asyncio.timeout(WAIT_SECONDS):
                 return await self._copies.run(prefix, partial(self._copy, choose, prefix))
         except DataLost as lost:
-            return CatalogAnswer(CacheStatus.EVICTED, source=entry.source, problem=str(lost))
+            return CatalogAnswer(CacheStatus.EVICTED, source=source, problem=str(lost))
         except TimeoutError:
-            return CatalogAnswer(CacheStatus.LOOKUP_FAILURE, source=entry.source, pending=True)
+            return CatalogAnswer(CacheStatus.LOOKUP_FAILURE, source=source, pending=True)
         except StorageUnavailable as error:
             if not is_outage(error):
                 raise
             return CatalogAnswer(
                 CacheStatus.LOOKUP_FAILURE,
-                source=entry.source,
+                source=source,
                 problem=str(error),
                 pending=True,
                 storage_answer=error.answer,
@@ -101,7 +105,7 @@ class Hits:
             has_report = os.access(entry.report_uri.rpartition("://")[2], os.F_OK) and await copy_report()
         else:
             has_report, _ = await asyncio.gather(copy_report(), asyncio.gather(*(write() for write in writes)))
-        return CatalogAnswer(CacheStatus.HIT, prefix, report if has_report else "", entry.source)
+        return CatalogAnswer(CacheStatus.HIT, prefix, report if has_report else "", entry.source, key=entry.key)
 
     async def _copy_report(self, source: str, target: str) -> bool:
         try:

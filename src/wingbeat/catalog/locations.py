@@ -59,7 +59,7 @@ def in_literals(literals: Iterable[Any]) -> Iterator[Location]:
             case "collection":
                 pending.extend((each, hashed) for each in literal.collection.literals)
             case "map":
-                pending.extend((each, hashed) for each in literal.map.literals.values())
+                pending.extend((each, hashed) for _, each in sorted(literal.map.literals.items()))
             case "offloaded_metadata":
                 yield Location(literal.offloaded_metadata.uri, offloaded=True)
             case "scalar" if literal.scalar.HasField("union"):

@@ -75,9 +75,11 @@ class FileVersions:
         return tuple(sorted(uri for uri in uris if is_fixed(self._storage, uri)))
 
     def stored_folders(self, locations: Iterable[Location]) -> tuple[str, ...]:
-        """The folders in the storage that have no hash and no fixed path. Tasks can add files to them."""
-        uris = {each.uri for each in locations if each.is_data and not each.is_file and not each.hashed}
-        return tuple(sorted(uri for uri in uris if self._storage.relative(uri) and not is_fixed(self._storage, uri)))
+        """The folders in the storage that have no hash and no fixed path. Tasks can add files to them.
+
+        They keep the order of `locations`, because that of their random URIs differs between equal inputs."""
+        uris = dict.fromkeys(each.uri for each in locations if each.is_data and not each.is_file and not each.hashed)
+        return tuple(uri for uri in uris if self._storage.relative(uri) and not is_fixed(self._storage, uri))
 
     def uploaded_names(self, locations: Iterable[Location]) -> list[str]:
         """The hash of an uploaded file is from the SDK, and not the user's word. It leaves out the name."""

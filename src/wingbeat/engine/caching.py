@@ -55,6 +55,8 @@ class CatalogAnswer(msgspec.Struct, frozen=True):
     """With a miss: why an entry of the key may not be used."""
     storage_answer: str = ""
     """With a pending check: see `StorageUnavailable.answer`."""
+    key: str = ""
+    """With a hit: the key of the entry, if it is not the action's."""
 
 
 class Catalog(Protocol):

@@ -84,7 +84,7 @@ def decide_cache_hit(action: TaskAction, state: EngineState, hit: CatalogAnswer,
         output_uri=hit.output_uri,
         report_uri=hit.report_uri,
         cache=CacheStatus.HIT,
-        reasons=(Reason(message, now, data=CacheHit(hit.source, action.spec.cache_key)),),
+        reasons=(Reason(message, now, data=CacheHit(hit.source, hit.key or action.spec.cache_key)),),
     )
     # A server that crashed may have launched it, and not have written that down.
     return draft.finish(wait_reason="", abort=True)

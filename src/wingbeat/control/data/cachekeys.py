@@ -164,21 +164,37 @@ def normalize_key(action: TaskAction, template: Any, inputs: Any) -> None:
     given = action.spec.cache_key
     if not given:
         return
-    key = root_cache_key(template, Inputs(literals=sorted(inputs.literals, key=lambda named: named.name)))
+    key = _sorted_key(template, inputs)
     if key != given and given != root_cache_key(template, inputs):
         key = given
-    if shape := shape_hash(inputs, template):  # An entry under the SDK's key may be of another shape.
-        action.spec.cache_key = _digest(f"{key}{shape}".encode())
-    else:
-        action.spec.cache_key = key
-    if template.metadata.produces_artifacts and (outputs := sorted(declared(inputs))):
-        # A caller's declaration replaces the task's own in the outputs, so only calls that declare can share those.
-        action.spec.cache_key = _digest(f"{action.spec.cache_key}{outputs}".encode())
+    action.spec.cache_key = _with_shape(key, template, inputs)
 
 
 def separate_capped(action: TaskAction) -> None:
     """Give a new action of a capped run a key that only runs with the same caps have. That includes a task that fits,
     because its result may come from a child that does not."""
+    if action.spec.cache_key:
+        action.spec.cache_key = _with_caps(action.spec.cache_key, action)
+
+
+def key_with(action: TaskAction, template: Any, inputs: Any) -> str:
+    """The key that the action has with these inputs, unless its client has computed another."""
+    return _with_caps(_with_shape(_sorted_key(template, inputs), template, inputs), action)
+
+
+def _sorted_key(template: Any, inputs: Any) -> str:
+    return root_cache_key(template, Inputs(literals=sorted(inputs.literals, key=lambda named: named.name)))
+
+
+def _with_shape(key: str, template: Any, inputs: Any) -> str:
+    if shape := shape_hash(inputs, template):  # An entry under the SDK's key may be of another shape.
+        key = _digest(f"{key}{shape}".encode())
+    if template.metadata.produces_artifacts and (outputs := sorted(declared(inputs))):
+        # A caller's declaration replaces the task's own in the outputs, so only calls that declare can share those.
+        key = _digest(f"{key}{outputs}".encode())
+    return key
+
+
+def _with_caps(key: str, action: TaskAction) -> str:
     annotations = action.metadata.annotations
-    if action.spec.cache_key and ANNOTATION_CAPS in annotations:
-        action.spec.cache_key = _digest(f"{action.spec.cache_key}{annotations[ANNOTATION_CAPS]}".encode())
+    return _digest(f"{key}{annotations[ANNOTATION_CAPS]}".encode()) if ANNOTATION_CAPS in annotations else key

@@ -9,4 +9,5 @@
 
 `recovery.py` asks for tasks and conditions, `trace_reuse.py` for traces, `planning.py` for predicted calls, and
 `cache_entries.py` for the cache. The first three ask through `review.py`. `counterparts.py` finds the earlier call.
+`input_digests.py` says which inputs are equal, and `content_keys.py` makes a cache key of that.
 """

@@ -14,10 +14,12 @@ from msgspec.structs import replace
 from wingbeat.catalog.hits import Chosen, Entry
 from wingbeat.catalog.inventory import DataLost, Inventories
 from wingbeat.catalog.locations import in_literals
+from wingbeat.catalog.outputs import ContentKey
 from wingbeat.control.data.cachekeys import key_orders
 from wingbeat.control.data.code import code_of
 from wingbeat.control.masking.runs import RunMasks
 from wingbeat.control.recovery import rule
+from wingbeat.control.recovery.content_keys import ContentKeys, counted_literals
 from wingbeat.control.recovery.input_digests import InputDigests, context_digest, has_pickle
 from wingbeat.control.recovery.options import named_in
 from wingbeat.control.recovery.present import NewCall, Observer
@@ -51,6 +53,8 @@ class _Inputs(NamedTuple):
     fixed: str = ""
     version: str = ""
     """A digest of the URIs of the data at fixed paths, and the version of that data."""
+    by_content: bool = False
+    """Whether some data may count by its content."""
 
 
 class CacheEntries:
@@ -75,16 +79,18 @@ class CacheEntries:
         self._observer = observer
         self._inventories = inventories
         self._digests = InputDigests(storage)
+        self._content_keys = ContentKeys(self._digests)
 
     async def inspect_inputs(self, action: TaskAction, inputs: Any, moment: str) -> str:
         """For a task that is about to be created. Returns the version of its input data at fixed paths."""
         versions = self._inventories.versions
-        literals = _counted(action, inputs)
+        literals = counted_literals(action, inputs)
         fixed = versions.fixed_uris(literals)
         version = await versions.of(action.id.project, fixed, moment)
         if action.spec.cache_key:
             digest = await self._digest(action, literals, moment)
-            noted = _Inputs(digest, has_pickle(inputs), _digest_of(fixed), version)
+            by_content = bool(self._content_keys.uris(action, literals))
+            noted = _Inputs(digest, has_pickle(inputs), _digest_of(fixed), version, by_content)
             action.metadata.annotations[ANNOTATION_CACHE_INPUTS] = msgspec.json.encode(noted).decode()
         return version
 
@@ -97,6 +103,9 @@ class CacheEntries:
     async def context_of(self, action: TaskAction) -> str:
         inputs = await self._digests.read(action.spec.input_uri)
         return "" if inputs is None else context_digest(inputs)
+
+    async def content_key(self, action: TaskAction) -> ContentKey | None:
+        return await self._content_keys.of(action) if _inputs_of(action).by_content else None
 
     async def choose(self, action: TaskAction, entries: Sequence[Entry]) -> Chosen | CatalogAnswer:
         code = code_of(_spec_of(action.spec.task_template))
@@ -137,7 +146,7 @@ class CacheEntries:
         source = await self._records.get(ActionId(action.id.org, *entry.source.split("/", 3)))
         if (inputs := await self._digests.read(source.input_uri)) is None:
             return found
-        return replace(found, inputs=await self._digest(action, _counted(action, inputs), action.metadata.uid))
+        return replace(found, inputs=await self._digest(action, counted_literals(action, inputs), action.metadata.uid))
 
     async def _facts(self, action: TaskAction, earlier: Provenance, *, with_source: bool) -> Facts:
         annotations, inputs = action.metadata.annotations, _inputs_of(action)
@@ -179,11 +188,6 @@ class CacheEntries:
         locations = list(in_literals(literals))
         version = await versions.of(action.id.project, versions.stored_folders(locations), moment)
         return _digest_of((version, list(key_orders(literals)), *versions.uploaded_names(locations)))
-
-
-def _counted(action: TaskAction, inputs: Any) -> list[Any]:
-    ignored = parse_template(action.spec.task_template).metadata.cache_ignore_input_vars
-    return [each.value for each in sorted(inputs.literals, key=lambda each: each.name) if each.name not in ignored]
 
 
 def _inputs_of(action: TaskAction) -> _Inputs:

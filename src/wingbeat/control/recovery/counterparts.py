@@ -97,17 +97,18 @@ class Counterparts:
             return None
         if found := _first_unused(calls, calls.by_exact.get(exact(inputs)), claimed):
             return found
-        if (shape := await self._digests.shape(inputs)) not in calls.by_shape:
+        if (shape := await self._digests.shape(inputs, record.id.project)) not in calls.by_shape:
             return None
         if shape not in calls.by_content:
             await self._hashing.run(f"{key} {shape.hex()}", partial(self._hash, calls, shape))
-        return _first_unused(calls, calls.by_content[shape].get(await self._digests.content(inputs)), claimed)
+        content = await self._digests.content(inputs, record.id.project)
+        return _first_unused(calls, calls.by_content[shape].get(content), claimed)
 
     async def _hash(self, calls: _Calls, shape: bytes) -> None:
         by_content: dict[bytes, deque[ActionRecord]] = {}
         for each in calls.by_shape[shape]:
             if (inputs := await self._inputs(each)) is not None:
-                by_content.setdefault(await self._digests.content(inputs), deque()).append(each)
+                by_content.setdefault(await self._digests.content(inputs, each.id.project), deque()).append(each)
         calls.by_content[shape] = by_content
 
     async def _calls_like(self, record: ActionRecord, below: ActionId, key: str) -> _Calls:
@@ -118,8 +119,9 @@ class Counterparts:
     async def _index(self, record: ActionRecord, below: ActionId) -> _Calls:
         async def digests(each: ActionRecord) -> tuple[bytes, bytes]:
             async with self._slots:
-                inputs = await self._inputs(each)
-                return (b"", b"") if inputs is None else (exact(inputs), await self._digests.shape(inputs))
+                if (inputs := await self._inputs(each)) is None:
+                    return b"", b""
+                return exact(inputs), await self._digests.shape(inputs, each.id.project)
 
         same = [each for each in await self._records.children(below) if _kind(each) == _kind(record)]
         calls = _Calls(defaultdict(list), defaultdict(deque))

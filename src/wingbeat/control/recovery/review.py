@@ -124,7 +124,8 @@ class Review:
         old, new = await self._digests.read(earlier.input_uri), await self._digests.read(root.input_uri)
         if old is None or new is None:
             return f"the inputs of run {earlier.id.run} are no longer stored"
-        if exact(old) == exact(new) or await self._digests.content(old) == await self._digests.content(new):
+        content = partial(self._digests.content, project=root.id.project)
+        if exact(old) == exact(new) or await content(old) == await content(new):
             return ""
         return "an input of the run changed"
 
