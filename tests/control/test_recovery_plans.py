@@ -60,3 +60,20 @@ async def test_a_damaged_receipt_and_an_unknown_value_of_the_option_are_refused(
     for spec, words in ((damaged, "not the receipt"), (labelled(**{"reuse-unchanged": "yes"}), "true or false")):
         with pytest.raises(ConnectError, match=words):
             await plane.create("second", run_spec=spec)
+
+
+async def test_a_plan_reads_the_database_no_more_often_for_a_longer_map(plane, code, monkeypatch):  # noqa: F811
+    reads, read, spec = [], plane.db.read, await code()
+
+    async def reads_of_plan(size):
+        await plane.create(run := f"map-{size}", task_spec=spec)
+        for number in range(size):
+            await call(plane, run, f"item-{number}", spec)
+        request = plane.create_request(task_spec=spec, run_spec=labelled(run))
+        reads.clear()
+        plan = await plane.control.submission.plan_recovery(request)
+        assert [each.count for each in plan.reusable] == [size]
+        return len(reads)
+
+    monkeypatch.setattr(plane.db, "read", lambda job: reads.append(job) or read(job))
+    assert await reads_of_plan(20) >= await reads_of_plan(60)

@@ -8,6 +8,7 @@
 - `effects.py`: what the calls of observed runs have changed outside their own folders.
 
 `recovery.py` asks for tasks and conditions, `trace_reuse.py` for traces, `planning.py` for predicted calls, and
-`cache_entries.py` for the cache. The first three ask through `review.py`. `counterparts.py` finds the earlier call.
+`cache_entries.py` for the cache. The first three ask through `review.py`. `counterparts.py` finds the earlier call,
+among `earlier_calls.py`.
 `input_digests.py` says which inputs are equal, and `content_keys.py` makes a cache key of that.
 """

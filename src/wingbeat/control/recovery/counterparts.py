@@ -17,8 +17,9 @@ import msgspec
 from cachetools import LRUCache
 
 from wingbeat.catalog.operations import Operations
+from wingbeat.control.recovery.earlier_calls import EarlierCall, EarlierCalls
 from wingbeat.control.recovery.input_digests import InputDigests, exact, has_pickle
-from wingbeat.database import RecordNotFound, Records
+from wingbeat.database import Records
 from wingbeat.resources import ActionId, ActionRecord, ActionType
 from wingbeat.storage import Storage
 
@@ -32,6 +33,7 @@ class Match(msgspec.Struct, frozen=True):
     """Whether an input is a pickle."""
     was_called: bool = True
     """Whether the earlier parent called this task at all."""
+    report_uri: str = ""
 
 
 class _Calls(msgspec.Struct):
@@ -50,6 +52,7 @@ class Counterparts:
 
     def __init__(self, records: Records, storage: Storage) -> None:
         self._records = records
+        self._earlier = EarlierCalls(records)
         self._digests = InputDigests(storage)
         self._calls: LRUCache[str, _Calls] = LRUCache(_REMEMBERED_PARENTS)
         self._indexing: Operations[_Calls] = Operations()
@@ -61,10 +64,10 @@ class Counterparts:
         that other actions have."""
         inputs = await self._inputs(record)
         pickled = inputs is not None and has_pickle(inputs)
-        if (namesake := await self._namesake(record, below)) and result_of(namesake) not in claimed:
-            theirs = None if inputs is None else await self._inputs(namesake)
+        if (namesake := await self._namesake(record, below, asker)) and result_of(namesake.record) not in claimed:
+            theirs = None if inputs is None else await self._inputs(namesake.record)
             if record.action_type == ActionType.CONDITION or (theirs is not None and exact(theirs) == exact(inputs)):
-                return Match(namesake, pickled)
+                return Match(namesake.record, pickled, report_uri=namesake.report_uri)
         calls = await self._calls_like(record, below, key := f"{asker} {below} {_kind(record)}")
         earlier = calls.offered.get(record.id.action)
         if earlier is None or result_of(earlier) in claimed:
@@ -72,18 +75,16 @@ class Counterparts:
         if earlier is None:
             return Match(was_called=bool(calls.by_exact))
         calls.offered[record.id.action] = earlier
-        return Match(earlier, pickled)
+        stored = await self._earlier.get(asker, below, earlier.id.action)
+        return Match(earlier, pickled, report_uri=stored.report_uri if stored else "")
 
     async def has_pickle(self, call: ActionRecord) -> bool:
         inputs = await self._inputs(call)
         return inputs is not None and has_pickle(inputs)
 
-    async def _namesake(self, record: ActionRecord, below: ActionId) -> ActionRecord | None:
-        try:
-            found = await self._records.get(below.run_id.action(record.id.action))
-        except RecordNotFound:
-            return None
-        return found if found.action_type == record.action_type else None
+    async def _namesake(self, record: ActionRecord, below: ActionId, asker: str) -> EarlierCall | None:
+        found = await self._earlier.get(asker, below, record.id.action)
+        return found if found and found.record.action_type == record.action_type else None
 
     async def _inputs(self, record: ActionRecord) -> Any | None:
         return await self._digests.read(record.input_uri) if record.action_type != ActionType.CONDITION else None

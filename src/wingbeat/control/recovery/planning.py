@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import shlex
 from collections import Counter
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -16,12 +17,12 @@ from wingbeat.control.recovery.edits.verdicts import PICKLE_CHANGED
 from wingbeat.control.recovery.effects import Effects
 from wingbeat.control.recovery.options import Receipt, plan_of
 from wingbeat.control.recovery.order import called_since, end_of, end_of_wait, follows
-from wingbeat.control.recovery.provenance import origin_of
+from wingbeat.control.recovery.provenance import BATCH, origin_of, parent_of
 from wingbeat.control.recovery.recovery import Recovery
 from wingbeat.control.recovery.review import Repetition
 from wingbeat.control.recovery.rule import Cause, Decision
 from wingbeat.control.rpc import wire
-from wingbeat.database import RecordNotFound, Records
+from wingbeat.database import Connection, Records, get_record
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, RunId
 from wingbeat.resources.records import Rerun
 from wingbeat.resources.reuse import IF_INPUTS_CHANGE, REUSE_UNCHANGED, Calls, PlannedCalls, RecoveryPlan
@@ -143,12 +144,15 @@ class Planner:
         is_uncertain = parent.is_uncertain or (
             self._observes and bool(await self._other_callers(parent, only_own=True))
         )
-        async for call in paced(calls):
+        specs: dict[tuple[object, ...], bytes] = {}
+        async for call in self._with_provenances(calls):
             old, after = call.old, parent.after or reruns.before(call)
             may_differ = is_uncertain or (self._observes and bool(after))
             skipped = [origin_of(each) for each in call.skipped]
             order = parent.order or follows(after) or await self._recovery.order.in_earlier_runs(old, skipped)
-            spec = await self._recovery.next_specs.of(old, parent.spec)
+            alike = (parent_of(old), old.spec_digest, old.task, old.environment)  # As all calls of a map are.
+            if (spec := specs.get(alike)) is None:
+                spec = specs[alike] = await self._recovery.next_specs.of(old, parent.spec)
             decision = await self._decide(parent, old, spec, order)
             if decision.reason and await self._can_go_back(parent, call, spec):
                 decision, may_differ, is_uncertain = Decision(), True, True
@@ -173,6 +177,14 @@ class Planner:
                 self._effects.add(
                     old.name, (await self._recovery.provenances.of_task(old)).observed if is_task else None
                 )
+
+    async def _with_provenances(self, calls: list[_Call]) -> AsyncIterator[_Call]:
+        """The calls, each after the provenances of its batch have been read."""
+        for start in range(0, len(calls), BATCH):
+            batch = calls[start : start + BATCH]
+            await self._recovery.provenances.load([(each.old, each.origin) for each in batch if _has_result(each)])
+            async for call in paced(batch):
+                yield call
 
     async def _can_go_back(self, parent: _Parent, call: _Call, spec: bytes) -> bool:
         """Whether an older result is valid, if the call gets the inputs of that one."""
@@ -221,23 +233,18 @@ class Planner:
         for index, counterpart in enumerate(parent.counterparts):
             numbers = Counter[str]()
             children = await self._records.children(origin_of(counterpart))
+            origins = await self._records.database.read(partial(_origins, records=children))
             async for child in paced(sorted(children, key=end_of_wait)):
                 numbers[child.name] += 1
                 key = (child.action_type, child.name, numbers[child.name])
                 if key in calls:
                     calls[key].counterparts.append(child)
                 elif not is_complete:
-                    calls[key] = _Call([child], await self._origin(child), parent.counterparts[:index])
+                    calls[key] = _Call([child], origins.get(child.id, child), parent.counterparts[:index])
             is_complete |= counterpart.phase in wire.SUCCESS_PHASES
             if is_complete and not self._observes:
                 break
         return list(calls.values())
-
-    async def _origin(self, record: ActionRecord) -> ActionRecord:
-        try:
-            return await self._records.get(origin_of(record)) if record.recovered_from else record
-        except RecordNotFound:
-            return record
 
     async def _notes(self, old: ActionRecord) -> list[str]:
         notes = []
@@ -249,6 +256,17 @@ class Planner:
         if any(reason == PICKLE_CHANGED for _, reason, _, _ in self._run):
             notes.append("a task is pickled when it is called, so it is still reused if its own pickle has not changed")
         return [*notes, OUTSIDE_DATA] if self._reusable and not self._observes else notes
+
+
+def _origins(c: Connection, records: list[ActionRecord]) -> dict[ActionId, ActionRecord]:
+    """For the reused ones, the actions that computed their results, if those are still recorded."""
+    return {each.id: origin for each in records if each.recovered_from and (origin := get_record(c, origin_of(each)))}
+
+
+def _has_result(call: _Call) -> bool:
+    """Whether it is a successful task whose origin is recorded."""
+    is_task = call.old.action_type == ActionType.TASK
+    return is_task and call.old.phase in wire.SUCCESS_PHASES and not call.origin.recovered_from
 
 
 def _override(call: ActionRecord, decision: Decision) -> str:

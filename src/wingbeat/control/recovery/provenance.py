@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime as dt
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 
@@ -37,6 +37,7 @@ from wingbeat.storage import Storage
 
 MAX_DEPTH = 100
 """Of runs that started runs, and of results that contain reused results."""
+BATCH = 256
 _REMEMBERED = 4096
 _PARALLEL_READS = 16
 _IN_RUN = "org = ? AND project = ? AND domain = ? AND run = ?"
@@ -213,11 +214,26 @@ class Provenances:
 
     async def of_task(self, task: ActionRecord) -> Provenance:
         """Of its result, with all that it has called."""
-        key = f"{task.id} {task.revision}"
+        key = _key(task)
         found = self._known.get(key) or await self._reading.run(key, partial(self._of_result, task, 0))
         if task.phase.terminal:
             self._known[key] = found
         return found
+
+    async def load(self, results: Sequence[tuple[ActionRecord, ActionRecord]]) -> None:
+        """Read those of up to BATCH successful tasks together, for `of_task`. Each task comes with its origin."""
+        unknown = [origin for _, origin in results if _key(origin) not in self._known]
+        trees = await self._records.database.read(lambda c: _trees_of(c, unknown)) if unknown else []
+        pending = zip(unknown, trees, strict=True)
+
+        async def read() -> None:
+            for origin, tree in pending:
+                self._known[_key(origin)] = await self._of_tree(origin, tree, 0)
+
+        await asyncio.gather(*(read() for _ in unknown[:_PARALLEL_READS]))
+        for task, origin in results:
+            if found := self._known.get(_key(origin)):
+                self._known[_key(task)] = found
 
     async def of_process(self, task: ActionRecord, trace: ActionRecord | None = None) -> Provenance:
         """Of the state of a task's process, or of a `trace` that ran in it. The task need not have succeeded.
@@ -252,6 +268,9 @@ class Provenances:
         if origin is None or depth > MAX_DEPTH:
             return _unrecorded(origin_of(task).run_id)
         tree = await self._records.database.read(lambda c: _tree_of(c, origin.id, with_calls=True))
+        return await self._of_tree(origin, tree, depth)
+
+    async def _of_tree(self, origin: ActionRecord, tree: _Tree, depth: int) -> Provenance:
         union = _Union()
         await self._add_task(union, origin, tree, depth)
         callers = {each.id.action: each for each in (origin, *tree.below)}
@@ -423,11 +442,25 @@ def _started(tree: _Tree, action: str) -> set[str]:
     return tree.facts.get((Fact.STARTED_RUN, action), set())
 
 
+def _key(task: ActionRecord) -> str:
+    return f"{task.id} {task.revision}"
+
+
 def _tree_of(c: Connection, id: ActionId, *, with_calls: bool) -> _Tree:
+    below = _below(c, id) if with_calls else []
+    return _Tree(get_record(c, replace(id, action=ROOT_ACTION)), all_facts(c, id.run_id), below)
+
+
+def _trees_of(c: Connection, tasks: list[ActionRecord]) -> list[_Tree]:
+    """With their calls. The root and the facts of each run are read once."""
+    runs = {run: _tree_of(c, run.action(ROOT_ACTION), with_calls=False) for run in {each.id.run_id for each in tasks}}
+    return [_Tree(runs[each.id.run_id].root, runs[each.id.run_id].facts, _below(c, each.id)) for each in tasks]
+
+
+def _below(c: Connection, id: ActionId) -> list[ActionRecord]:
     run = astuple(id.run_id)
-    below = c.query(_BELOW, (*run, id.action, *run, *run)) if with_calls else []
-    records = [rows.to_record(row) for row in below if row[4] != id.action]  # A task chooses its children's parent.
-    return _Tree(get_record(c, replace(id, action=ROOT_ACTION)), all_facts(c, id.run_id), records)
+    below = c.query(_BELOW, (*run, id.action, *run, *run))
+    return [rows.to_record(row) for row in below if row[4] != id.action]  # A task chooses its children's parent.
 
 
 def _events(c: Connection, id: ActionId) -> Iterable[object]:

@@ -123,6 +123,7 @@ class Recovery:
         self._records = records
         self._secrets = secrets
         self._reported: LRUCache[tuple[ActionId, Reason], None] = LRUCache(REMEMBERED_RUNS)
+        self._roots: LRUCache[str, ActionRecord] = LRUCache(REMEMBERED_RUNS)
 
     async def source(self, run_spec: Any, run: RunId) -> str:
         """Where the root of the new `run` looks for its children; empty when it recovers nothing. Raises
@@ -161,7 +162,7 @@ class Recovery:
         annotations = parent.metadata.annotations
         if not (places := _places(parent.id, annotations.get(ANNOTATION_RECOVER_FROM))):
             return Taken()
-        root = await self._root(record.id)
+        root = await self._root_above(parent)
         asker = f"{root.id} {root.created_at} {record.parent}"
         found: list[ActionRecord] = []
         taken, was_called = Taken(), False
@@ -173,7 +174,7 @@ class Recovery:
                     waited = await self._waited(root, parent, record, old, places[:index], position)
                     waited = waited.also(Waited(called_since(found[0]), Doubt.RERUN)) if found else waited
                     call = self._repetition(root, parent, record, spec, match, old, waited, position)
-                    judged = await self._judge(root, call, may_overrule=not found)
+                    judged = await self._judge(root, call, match.report_uri, may_overrule=not found)
                     if judged.event:
                         return judged
                     taken = taken if found else msgspec.structs.replace(judged, order=waited)
@@ -233,7 +234,7 @@ class Recovery:
             pickled=match.pickled,
         )
 
-    async def _judge(self, root: ActionRecord, call: Repetition, *, may_overrule: bool) -> Taken:
+    async def _judge(self, root: ActionRecord, call: Repetition, report_uri: str, *, may_overrule: bool) -> Taken:
         """The user's request to reuse a task means its newest result."""
         record, old = call.new, call.old
         decision = await self._decide(root, call)
@@ -244,7 +245,6 @@ class Recovery:
         if decision.reasons:
             await self._warn(root, f"`{record.name}` was reused as you asked, although {decision.reasons[0].text}")
         record.rerun = decision.kept
-        report = next((a.report_uri for a in reversed(await self._records.attempts(old.id)) if a.report_uri), "")
         record.recovered_from = result_of(old)
         at = now()
         return Taken(
@@ -254,7 +254,7 @@ class Recovery:
                 phase=ActionPhase.RECOVERED,
                 occurred_at=at,
                 output_uri=old.output_uri,
-                report_uri=report,
+                report_uri=report_uri,
                 value=old.value,
                 signalled_by=old.signalled_by,
                 reasons=(Reason(f"recovered: reusing the result of {record.recovered_from}", at),),
@@ -318,7 +318,7 @@ class Recovery:
         """The reply to a task that is about to call a trace. Raises InvalidRequest."""
         if not (places := _places(task.id, task.metadata.annotations.get(ANNOTATION_RECOVER_FROM))):
             return False
-        root = await self._root(task.id)
+        root = await self._root_above(task)
         decision = await self._traces.decide(root, task, places, request)
         if decision.reason:
             await self._not_reused(root, request.name, await self._masked(root, decision.reason))
@@ -350,6 +350,12 @@ class Recovery:
             await self._records.apply([_event(root, reason)])
             (log.warning if reason.warning else log.info)("recovery", run=str(root.id.run_id), note=reason.message)
             self._reported[root.id, reason] = None
+
+    async def _root_above(self, parent: TaskAction) -> ActionRecord:
+        """As it was at the parent's first call. A decision uses only what the root was created with."""
+        if (root := self._roots.get(parent.metadata.uid)) is None:
+            root = self._roots[parent.metadata.uid] = await self._root(parent.id)
+        return root
 
     async def _root(self, id: ActionId) -> ActionRecord:
         return await self._records.get(id.run_id.action(ROOT_ACTION))
