@@ -78,7 +78,7 @@ bench: setup
 
 bench-page: setup
 	@$(BIN)/python -m benchmarks --rounds 5 journey
-	@$(BIN)/python -m benchmarks --install terminal edits peers steps suspended ray_serve ingress idle slurm executor
+	@$(BIN)/python -m benchmarks --install terminal edits second_run peers steps suspended ray_serve ingress idle slurm executor
 	@$(BIN)/python -m benchmarks.report
 
 lock: $(STAMP)

@@ -39,6 +39,7 @@ PROGRAMS = (
     "journey",
     "terminal",
     "edits",
+    "second_run",
     "last_step",
     "observation",
     "ingress",
