@@ -42,6 +42,7 @@ def site(tmp_path_factory):
     it = Site(root / "data", root / "home")
     it.env.pop("PYTHONDONTWRITEBYTECODE", None)
     with serving(it, tmp_path_factory.getbasetemp(), image_archive()), services(it.api, it.node):
+        it.flyte("create", "secret", "engine-key", "--value", "a-key-of-the-engine")
         yield it
 
 

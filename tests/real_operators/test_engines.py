@@ -42,8 +42,8 @@ def test_two_worker_pods_compute_the_value_and_the_log_outlives_them(site, progr
 def test_an_abort_removes_every_pod_and_keeps_the_log(site, program, tmp_path):
     run = waiting(site, program, tmp_path)
     assert len(workers(site, run)) == 2
-    site.wait(run, lambda: f"{site.endpoint}/***" in raw_logs(site, run))
-    assert "wbt_" not in raw_logs(site, run)
+    site.wait(run, lambda: "the key is " in raw_logs(site, run))
+    assert "the key is ***" in raw_logs(site, run)
     site.flyte("abort", "run", run)
     assert site.finish(run)["phase"] == "ABORTED"
     site.wait(run, lambda: not site.pods_of(run))

@@ -7,7 +7,11 @@ import flyte
 from distributed import Client
 from flyteplugins.dask import Dask, WorkerGroup
 
-env = flyte.TaskEnvironment("on_dask", plugin_config=Dask(workers=WorkerGroup(number_of_workers=2)))
+env = flyte.TaskEnvironment(
+    "on_dask",
+    plugin_config=Dask(workers=WorkerGroup(number_of_workers=2)),
+    secrets=[flyte.Secret("engine-key", as_env_var="ENGINE_KEY")],
+)
 
 
 def square(n):
@@ -34,7 +38,7 @@ async def waits(folder: str) -> str:
     on_both_workers()
     started = pathlib.Path(folder, "started")
     if not started.exists():
-        os.system("echo $_U_EP_OVERRIDE")
+        os.system("echo the key is $ENGINE_KEY")
         print("waiting with two workers", flush=True)
         started.touch()
         time.sleep(3600)

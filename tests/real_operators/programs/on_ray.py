@@ -13,7 +13,7 @@ how = {
     # A small request fits the test nodes. As a limit, it would make Ray's head miss its own start-up timeout.
     "resources": flyte.Resources(cpu=("200m", 2), memory="3Gi"),
 }
-env = flyte.TaskEnvironment("on_ray", **how)
+env = flyte.TaskEnvironment("on_ray", secrets=[flyte.Secret("engine-key", as_env_var="ENGINE_KEY")], **how)
 
 
 @ray.remote(num_cpus=0, resources={"seat": 1})
@@ -42,7 +42,7 @@ async def waits(folder: str) -> str:
     on_both_workers()
     started = pathlib.Path(folder, "started")
     if not started.exists():
-        os.system("echo $_U_EP_OVERRIDE")
+        os.system("echo the key is $ENGINE_KEY")
         print("waiting with two workers", flush=True)
         started.touch()
         time.sleep(3600)
