@@ -19,6 +19,7 @@ import wingbeat.server.access.service
 import wingbeat.server.assembly  # noqa: F401
 from wingbeat.auth.rules import RPC_RULES
 from wingbeat.sdk.client.protocol import SERVICE
+from wingbeat.sdk.replay.contract import STEPS_PATH
 from wingbeat.server.api.routes import PAGES
 
 # Register the descriptors of the services that the server imports.
@@ -54,7 +55,7 @@ class Subjects:
 def rpcs(subjects: Subjects) -> set[Request]:
     """In protobuf's encoding, so that bytes are searched too."""
     found = set()
-    for path in RPC_RULES:
+    for path in RPC_RULES.keys() - {STEPS_PATH}:  # Its responses are those of `WatchForUpdates`.
         service, name = path[1:].split("/")
         if service == SERVICE:
             descriptor = descriptor_pool.Default().FindMessageTypeByName("google.protobuf.StringValue")

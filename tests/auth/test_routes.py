@@ -11,6 +11,7 @@ from google.protobuf import descriptor_pool
 import wingbeat.server.access.service
 import wingbeat.server.assembly  # noqa: F401
 from wingbeat.auth.rules import RPC_RULES, admin
+from wingbeat.sdk.replay.contract import STEPS_PATH
 
 from .conftest import bearer
 
@@ -109,7 +110,7 @@ def test_storage_rpc(team, callers, route):
     assert {who: outcomes[status] for who, status in seen.items()} == expected(route)
 
 
-@pytest.mark.parametrize("route", [route for route in RPC_RULES if route not in STORAGE])
+@pytest.mark.parametrize("route", [route for route in RPC_RULES if route not in (*STORAGE, STEPS_PATH)])
 def test_rpc(team, callers, stopped_app, route):
     method = descriptor_pool.Default().FindMethodByName(route[1:].replace("/", "."))
     bodies = [naming_the_project(method.input_type, choice) for choice in range(4)]

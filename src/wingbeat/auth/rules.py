@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from wingbeat.auth.principal import ALL_PROJECTS, Principal, Role
+from wingbeat.sdk.replay.contract import STEPS_PATH
 
 
 class Rule(msgspec.Struct, frozen=True):
@@ -208,3 +209,5 @@ RPC_RULES = {
 """By URL path."""
 # The handler requires the viewer role in the project that owns the path.
 RPC_RULES |= {f"/wingbeat.StorageService/{method}": filtered() for method in ("Stat", "List")}
+# Each of its messages meets the rule of the RPC that it stands for.
+RPC_RULES[STEPS_PATH] = AUTHENTICATED

@@ -10,7 +10,7 @@ from .client.internals import LOGIN
 from .modules import ERROR_CONVERTERS, LOADERS, PROGRAMS
 from .needs import installed as installed
 from .needs import unmet
-from .replay import aborts
+from .replay import aborts, steps
 from .replay.hooks import NEEDS as REPLAY_NEEDS
 from .replay.hooks import OPTIONAL as OPTIONAL_REPLAY
 from .replay.hooks import SUSPENSION_NEEDS
@@ -102,6 +102,7 @@ FEATURES = {
     **{name: Feature(part.needs, part.without) for name, part in OPTIONAL_REPLAY.items()},
     "suspension": Feature(SUSPENSION_NEEDS, "tasks with `WINGBEAT_SUSPEND_AFTER` keep their process while they wait"),
     aborts.FEATURE: Feature(aborts.NEEDS, "a cancelled child may go on, which its parent's log says"),
+    steps.FEATURE: Feature(steps.NEEDS, "each call of a task or trace is slower"),
     queues.FEATURE: Feature(
         queues.NEEDS, "a deployed task loses its `queue`, and its `override(queue=...)` is refused"
     ),

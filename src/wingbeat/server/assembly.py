@@ -58,6 +58,7 @@ from wingbeat.server.web.health import Check, health_pages
 from wingbeat.server.web.http import HttpServer
 from wingbeat.server.web.metrics import DISK_FREE, publish
 from wingbeat.server.web.routing import with_filter
+from wingbeat.server.web.steps import with_step_stream
 from wingbeat.settings.model import Settings
 from wingbeat.settings.quantities import parse_deliveries
 from wingbeat.settings.reserve import Reserve
@@ -278,7 +279,7 @@ class Assembly(ABC):
             remove_user = partial(offboard, self.database, self.apps)
             application = self.access.application(services, [*health, *pages], remove_user, self._reserve.make_room)
         else:
-            application = Application(services, [*health, *pages])
+            application = Application(with_step_stream(services), [*health, *pages])
         publish(lambda: self.controller, application, REGISTRY)
         http = HttpServer(
             application,

@@ -154,6 +154,11 @@ def paths_of(app: Any) -> list[str]:
     return list(app._endpoints(app._service))
 
 
+def endpoint_of(app: Any, method: str) -> Any:
+    """A method of a mounted service, with all its interceptors."""
+    return app._resolve_endpoints(app._service)[f"{app.path}/{method}"]
+
+
 def intercept(app: Any, interceptor: Any) -> None:
     """Add an innermost interceptor to a mounted service, before its first request."""
     assert app._resolved_endpoints is None

@@ -5,6 +5,7 @@ See docs/decisions/0031-replay.md.
 `plugins/attempt/replay.py` turns it on.
 
 - `hooks.py`, `waits.py`, `runs.py`, `paths.py` and `threads.py` patch the SDK.
+- `steps.py` and `step_stream.py` send children and traces to a server on the same machine.
 - `aborts.py` makes the cancellation of a child reach the server.
 - `supervision.py` and `past.py` handle the start and end of a task.
 - `launch.py` has the steps of a call: name it, journal it, and wait for its turn.

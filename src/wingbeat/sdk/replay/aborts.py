@@ -7,6 +7,7 @@ outstanding. In both cases the child would run to its end, while its parent take
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import functools
 from importlib import import_module
 from typing import Any
@@ -42,6 +43,21 @@ _FIRST_BACKOFF_SECONDS = 0.1
 _MAX_BACKOFF_SECONDS = 5.0
 _pending: set[asyncio.Task[None]] = set()
 """The event loop holds only weak references to tasks."""
+
+
+class _Answer:
+    """Stands for that event when another thread has sent the request."""
+
+    def __init__(self, answered: concurrent.futures.Future[None]) -> None:
+        self._answered = answered
+
+    async def wait(self) -> None:
+        await asyncio.wrap_future(self._answered)
+
+
+def note_submission(action: Any, answered: concurrent.futures.Future[None]) -> None:
+    """The action was submitted without the SDK. An abort must not overtake that request."""
+    setattr(action, _SUBMISSION, _Answer(answered))
 
 
 async def _launch(original: Any, controller: Any, action: Any) -> None:

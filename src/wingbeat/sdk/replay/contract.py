@@ -27,6 +27,10 @@ ANY_FILE = "*"
 NUMBER_KEY = "wingbeat.dev/call-number"
 """In the `config` of a child's template, from which the server removes it: which of the parent's calls of a task with
 that short name it is, from 1. It is only shown to users."""
+STEPS_PATH = "/wingbeat.StepService/Stream"
+"""Of the step stream, whose messages server/web/steps.py describes."""
+LENGTH_BYTES = 4
+"""Of the big-endian length before each message that a task sends on that stream."""
 _TEMPORARY_NAME = re.compile(r"^(/?)tmp[a-z0-9_]{8}(?!\w)")
 
 

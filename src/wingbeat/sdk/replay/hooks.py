@@ -65,6 +65,8 @@ from .paths import FEATURE as PATHS
 from .paths import NEED as PATHS_NEED
 from .paths import install as install_paths
 from .runs import create_run, fetch_task, wait_for_run
+from .steps import CURRENT_STEPS
+from .steps import install as install_steps
 from .supervision import Supervision
 from .threads import FEATURE as THREADS
 from .threads import NEED as THREADS_NEED
@@ -249,6 +251,8 @@ async def submit(original: Any, controller: Any, action: Any) -> Any:
     refuse_leftover(call.branch if call else None)
     if call is None and action.type == "task" and (branch := current()):
         _uses(branch.launch, DEPLOYED)
+    if action.type == "trace" and (steps := CURRENT_STEPS.get()) is not None:
+        return await steps.run(action) or await original(controller, action)
     if call is None or action.type != "task" or not call.name:
         return await original(controller, action)
     action.inputs_uri = action.inputs_uri.replace(f"/{action.name}/", f"/{call.name}/")
@@ -264,7 +268,7 @@ async def submit(original: Any, controller: Any, action: Any) -> Any:
         call.launch.order.expect(call, action)
     try:
         await call.launch.journal.commit()
-        ended = unless_refused(await original(controller, action))
+        ended = unless_refused(await call.launch.steps.run(action) or await original(controller, action))
         call.reused = ended.phase == RECOVERED
         return ended
     except asyncio.CancelledError:
@@ -319,10 +323,10 @@ async def find_trace(original: Any, controller: Any, action_id: Any, *args: Any,
     if (call := CALL_IN_PROGRESS.get()) is None or not call.name:
         return await original(controller, action_id, *args, **kwargs)
     launch, action_id.name = call.launch, call.name
-    if launch.options.recovering or call.earlier:
-        # The SDK's first lookup draws from `random`, so a seeded task would get other numbers without it.
-        await original(controller, action_id, *args, **kwargs)
+    launch.steps.draw_request_id()
     call.outcome = await launch.traces.recorded(call, call.typed)
+    if call.outcome is None and not call.reused and await launch.steps.is_new(call.name):
+        return None
     # The SDK would run a trace again if its watch has not delivered the record within 5 seconds.
     deadline = time.monotonic() + TRACE_SYNC_SECONDS * (call.reused or call.name in launch.history.children)
     while call.outcome is None:
@@ -505,6 +509,7 @@ def install() -> str:
             _install_optional()
             install_branches()
             install_timers()
+            install_steps()
             install_debugger()
         if not install_termination():  # Last, so that these hooks enclose ours.
             install_local_outputs()

@@ -33,8 +33,8 @@ def adopt_orphans() -> None:
 
 
 def own_work(exempt: Container[object]) -> str:
-    """What would be lost if the process ended now; empty if nothing. `exempt` has the threads, asyncio tasks and
-    timers that the caller accounts for."""
+    """What would be lost if the process ended now; empty if nothing. `exempt` has the threads, asyncio tasks,
+    timers and transports that the caller accounts for."""
     try:
         found = [*_subprocesses(), *_threads(exempt)]
     except RuntimeError:  # A collection changed while it was read.
@@ -126,7 +126,9 @@ def _loop(loop: Any, exempt: Container[object]) -> Iterator[str]:
         yield "it has a timer, such as the timeout of asyncio.wait_for"
     callbacks = (handle._callback for key in loop._selector.get_map().values() for handle in key.data if handle)
     # The loop and the SDK's HTTP client each have a socket through which other threads wake the loop.
-    if any(each != loop._read_from_self and type(each).__name__ != "LoopWaker" for each in callbacks):
+    others = (each for each in callbacks if each != loop._read_from_self and type(each).__name__ != "LoopWaker")
+    owners = (getattr(each, "__self__", None) for each in others)
+    if any(not (isinstance(each, asyncio.Transport) and each in exempt) for each in owners):
         yield "it is listening on a socket or pipe"
 
 

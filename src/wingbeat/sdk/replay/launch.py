@@ -102,7 +102,8 @@ class Launch:
     waiting: Any
     reuse: Any
     order: Any
-    """Its `Traces`, `Paths`, `Waiting`, `Reuse` and `Order`, which are built on it. The hooks add them."""
+    steps: Any
+    """Its `Traces`, `Paths`, `Waiting`, `Reuse`, `Order` and `Steps`, which are built on it. The hooks add them."""
 
     def __init__(self, options: Options, context: Any, controller: Any, task: str, past: Past, cwd: str) -> None:
         """`context` is the SDK's `TaskContext`, and `cwd` the working folder at the task's start."""

@@ -239,10 +239,11 @@ def locate(path: str, folders: Folders) -> Path:
 
 
 def _version(path: str) -> tuple[int, int] | None:
-    with contextlib.suppress(OSError):
-        status = Path(path).stat()
-        return status.st_mtime_ns, status.st_size
-    return None
+    try:
+        status = os.stat(path)  # noqa: PTH116  Each trace pays for several, and a `Path` costs more than the call.
+    except OSError:
+        return None
+    return status.st_mtime_ns, status.st_size
 
 
 def _parts(value: Any, depth: int = 3) -> Iterator[Any]:

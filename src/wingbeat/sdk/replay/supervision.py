@@ -20,6 +20,7 @@ from .outside_writes import OutsideRemovals, OutsideWrites
 from .past import Options, Past
 from .paths import Paths
 from .reuse import Reuse
+from .steps import CURRENT_STEPS, Steps
 from .suspension import Waiting
 from .threads import RUNNING, check_earlier_launches
 from .traces import Traces
@@ -34,6 +35,7 @@ class Supervision:
         except OSError:  # Another action of the worker has removed it.
             cwd = "."
         self._arguments = options, context, controller, task.name, past, cwd
+        self._steps = Steps(context, lambda: self.owner.launch().waiting, is_own_server=options.events)
         self._context, self._task = contextvars.copy_context(), asyncio.current_task()
         self._monitor: Monitor | None = None
         self._writes = OutsideWrites(folders_of(cwd), context) if options.recovering else None
@@ -51,7 +53,7 @@ class Supervision:
     def _build(self) -> Launch:
         launch = Launch(*self._arguments)
         launch.traces, launch.paths, launch.waiting = Traces(launch), Paths(launch), Waiting(launch)
-        launch.reuse = Reuse(launch)
+        launch.reuse, launch.steps = Reuse(launch), self._steps
         launch.order = Order(launch.sequencer, launch.options.generation, self._writes)
         self._monitor = Monitor(launch, launch.waiting)
         launch.attention, launch.differences.on_error = self._monitor.wake, self._interrupt
@@ -69,7 +71,7 @@ class Supervision:
     async def until_mismatch(self, body: Callable[[], Awaitable[tuple[Any, Any]]]) -> tuple[Any, Any]:
         """`body` gives the task's outputs and error, and so does this."""
         owner, result = self.owner, None
-        token = start(owner)
+        tokens = start(owner), CURRENT_STEPS.set(self._steps)
         RUNNING.add(owner)
         try:
             try:
@@ -85,7 +87,8 @@ class Supervision:
             if owner.built is not None:
                 result = await self._conclude(owner.built, *result)
         finally:
-            restore(token)
+            restore(*tokens)
+            self._steps.close()
             RUNNING.discard(owner)
             for watcher in filter(None, (self._writes, self._removals)):
                 watcher.close()

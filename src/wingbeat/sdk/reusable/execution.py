@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
-import functools
 import importlib
 import os
 from typing import Any
@@ -59,13 +58,6 @@ def separate_conditions() -> None:
         return run.conditions if (run := current.get()) else shared
 
     controller._pending_conditions = property(pending, lambda self, value: None)
-
-
-def repeat_names() -> None:
-    """The SDK writes the name of an action into several messages that nobody sees, and takes long to make it."""
-    action = importlib.import_module("flyte.models").ActionID
-    if action.__hash__ is not None:
-        action.__repr__ = functools.lru_cache(maxsize=1000)(action.__repr__)
 
 
 def start_time(text: str | None) -> dt.datetime:

@@ -51,7 +51,7 @@ from ..runtime.masking import mask_prints
 from ..runtime.output_masking import install as mask_output
 from ..runtime.ports import notice_silence as notice_silence
 from ..runtime.termination import SIGTERM
-from .execution import NEEDS, TaskRunner, follow_attempts, repeat_names, separate_conditions
+from .execution import NEEDS, TaskRunner, follow_attempts, separate_conditions
 from .output import Output, Run, Stream, current
 
 CONTROLLER_LOST = 75
@@ -318,7 +318,6 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
     install_hooks()
     follow_attempts()
     separate_conditions()
-    repeat_names()
     sys.path.insert(0, ".")
 
     async def serve() -> int:

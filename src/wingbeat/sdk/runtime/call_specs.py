@@ -1,15 +1,19 @@
-"""Remembers the parts of a call's specification that cannot change: the hash of a function, and the schema of a class.
+"""Remembers the parts of a call's specification that do not change: the hash of a function, and the schema and
+transformer of a type.
 
-The SDK parses the function's source and builds each schema anew for every call of a task or trace. The other parts are
-cheap, and can differ between calls, as variables, links and custom cache policies do.
+The SDK parses the function's source, builds each schema and searches its registry anew for every call of a task or
+trace. The other parts are cheap, and can differ between calls, as variables, links and custom cache policies do.
 """
 
 from __future__ import annotations
 
 import copy
+import dataclasses
 import functools
 import inspect
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterator
+from importlib import import_module
 from typing import Any
 
 from ..needs import replace, unmet
@@ -19,7 +23,9 @@ _VERSION = "def flyte._cache.policy_function_body:FunctionBodyPolicy.get_version
 _SCHEMAS = tuple(
     f"def flyte.types._type_engine:{name}Transformer.get_literal_type(self,t)!" for name in ("Dataclass", "Pydantic")
 )
-NEEDS = (_VERSION, *_SCHEMAS)
+_TRANSFORMER = "def flyte.types:TypeEngine.get_transformer(python_type)!"
+_ID_FIELDS = "def flyte.models:ActionID.__rich_repr__"
+NEEDS = (_VERSION, *_SCHEMAS, _TRANSFORMER, "value flyte.types:TypeEngine._REGISTRY", _ID_FIELDS)
 REMEMBERED = 1024
 
 
@@ -61,8 +67,33 @@ def _remembering_schemas(original: Any) -> Any:
     return get_literal_type
 
 
+def _remembering_transformers(original: Any) -> Any:
+    engine = import_module("flyte.types").TypeEngine
+
+    @functools.wraps(original)
+    def get_transformer(python_type: Any) -> Any:
+        # The search also registers the handlers of libraries that have been imported since the last one.
+        state = len(sys.modules), *engine._REGISTRY.values()
+        return _result(_Call(python_type, state, functools.partial(original, python_type)))
+
+    return get_transformer
+
+
+def _without_signature(original: Any) -> Any:
+    """The SDK formats the id of each call for its debug log, and `rich` inspects the constructor's signature for it."""
+    fields = dataclasses.fields(import_module("flyte.models").ActionID)
+
+    def __rich_repr__(self: Any) -> Iterator[tuple[str, Any, Any]]:
+        for field in fields:
+            yield field.name, getattr(self, field.name), field.default
+
+    return __rich_repr__
+
+
 def install() -> None:
     if not unmet(NEEDS):
         replace(_VERSION, _remembering_versions)
+        replace(_TRANSFORMER, _remembering_transformers)
+        replace(_ID_FIELDS, _without_signature)
         for need in _SCHEMAS:
             replace(need, _remembering_schemas)

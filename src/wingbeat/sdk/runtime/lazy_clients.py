@@ -61,7 +61,7 @@ def defer_controller() -> None:
     connect_now = syncify(connect)
 
     def _start(self: Any) -> None:
-        if asyncio._get_running_loop() is not None:  # Not the controller of `a0`.
+        if asyncio._get_running_loop() is syncify._bg_loop.loop:  # It could not wait for itself.
             start(self)
             return
         client = connect_now(self._client_coro)

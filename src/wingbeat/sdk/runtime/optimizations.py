@@ -34,6 +34,7 @@ NEEDS = {
         f"async {_CONTROLLER}.watch_for_errors(self)!",
         f"async {_CONTROLLER}._finalize_parent_action",
         f"async {_CONTROLLER}.stop",
+        "flyte.syncify:syncify._bg_loop.loop",
         "def,async flyte._internal.runtime.entrypoints:load_and_run_task",  # Or that thread signals the start.
     ),
     "configuration without git": ("def flyte.config._reader:_config_path_from_git_root()!",),

@@ -46,6 +46,7 @@ from wingbeat.server.access.rpc import RpcGuard
 from wingbeat.server.access.user_verbs import ClientConfig, UserAdmin
 from wingbeat.server.web.application import Application
 from wingbeat.server.web.routing import Mounts
+from wingbeat.server.web.steps import with_step_stream
 from wingbeat.settings.model import Settings, SettingsError
 from wingbeat.storage import DataServer, Signer
 
@@ -157,7 +158,7 @@ class Access:
         supervise("audit retention", lambda: self.audit.keep_pruning(settings.keep_audit), leader_only=True)
         if self.certificate:
             supervise("certificate renewal", self.certificate.keep_current)
-        return Application(services, routes, admit=self.guard.admit)
+        return Application(with_step_stream(services), routes, admit=self.guard.admit)
 
 
 class ClientLinks:

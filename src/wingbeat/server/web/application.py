@@ -7,6 +7,7 @@ cancels the streams first, and gives the other requests a grace period.
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Protocol
@@ -19,6 +20,7 @@ from wingbeat.auth.rules import RPC_RULES, Rule
 from wingbeat.concurrency.readers import reading
 from wingbeat.control.rpc.errors import connect_error
 from wingbeat.control.rpc.limits import LARGE, current_limit, request_limit, too_large
+from wingbeat.sdk.replay.contract import STEPS_PATH
 from wingbeat.server.web.asgi import (
     HTTP_STATUS,
     MAX_BUFFERED,
@@ -126,6 +128,8 @@ class Application:
             if (service := self._services.get(path.rpartition("/")[0])) is not None:
                 limit = min(request_limit(path, content_type_of(scope), principal), self._max_body)
                 current_limit.set(limit)
+                if path == STEPS_PATH:  # It limits each message instead.
+                    limit = sys.maxsize
                 with reading(_is_for_viewers(RPC_RULES.get(path)) and not path.endswith(_READS_OF_RUNS)):
                     return await self._serve(service, scope, receive, send, limit)
             if path.startswith("/flyteidl2."):
