@@ -26,6 +26,7 @@ PROGRAMS = (
     "cost",
     "isolated_map",
     "steps",
+    "step_code",
     "value_check",
     "suspended",
     "code_comparison",

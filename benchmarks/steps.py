@@ -1,7 +1,6 @@
-"""Sequential steps and small runs, beside Temporal, DBOS and Prefect. The peers run as in `peers.py`.
+"""Sequential steps and small runs, beside Temporal, DBOS, Prefect and the last release.
 
-The method is in README.md. The mock server of `ceiling.py` is the SDK's own cost, and sets the target for warm
-steps and traces.
+The peers run as in `peers.py`. The method is in README.md.
 """
 
 from __future__ import annotations
@@ -20,14 +19,14 @@ from typing import Any
 
 from flyteidl2.common.identifier_pb2 import ActionIdentifier
 from flyteidl2.common.phase_pb2 import ACTION_PHASE_SUCCEEDED
-from flyteidl2.task.common_pb2 import Outputs
 from flyteidl2.task.task_definition_pb2 import TaskIdentifier
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest, WatchActionDetailsRequest, WatchActionDetailsResponse
+from tests.compatibility.releases import LAST_RELEASE
 
 from benchmarks import workloads
-from benchmarks.ceiling import Ceiling
 from benchmarks.peers import HOME, Peer, make_environment, play
 from benchmarks.processes import cpu_seconds
+from benchmarks.released import wheel_installation
 from benchmarks.serving import PROGRAMS, Server, folder, run_identifier
 from benchmarks.table import Row
 
@@ -100,18 +99,6 @@ def chain(server: Server, kind: str, count: int, path: Path) -> dict[str, Any]:
     return {**result, "cpu": cpu_seconds(server.pid) - before}
 
 
-def against_mock(launch: dict[str, Any], path: Path) -> float:
-    """Seconds for the same parent, with a server that completes each step at once."""
-    outputs = Outputs()
-    outputs.literals.add(name="o0").value.scalar.primitive.integer = 1
-    with folder() as home:
-        (home / "outputs.pb").write_bytes(outputs.SerializeToString())
-        # Its own run base, because replacing the files of the real run would cost a sync each.
-        env = {**launch["env"], "_U_RUN_BASE": launch["env"]["_U_RUN_BASE"] + "-mock"}
-        with Ceiling(home / "parent", {**launch, "env": env}, str(home)) as ceiling:
-            return ceiling.run(path)
-
-
 def runs_per_hour(server: Server, task: str, count: int) -> float:
     run(server, task)
     begin = time.monotonic()
@@ -124,10 +111,10 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
     if install:
         install_peers("temporal", "dbos", "prefect")
     rounds, long, short, runs = (1, 40, 8, 8) if quick else (5, 200, 40, 20)
-    lengths = {"reusable": long, "isolated": short, "trace": long}
+    lengths = {"reusable": long, "isolated": short, "trace": long, "fan-out": 4 * long}
     temporal = Peer("temporal", "chain", "Temporal, tuned")
     untuned = Peer("temporal", "untuned", "Temporal, default settings")
-    dbos = Peer("dbos", "steps", "DBOS")
+    dbos = Peer("dbos", "chain", "DBOS")
     workflows = Peer("temporal", "runs", "Temporal, tuned")
     flows = Peer("prefect", "runs", "Prefect, flows in one process", program="peer_prefect_runs.py")
     peers = [(temporal, long), (untuned, short // 2), (dbos, long), (workflows, runs), (flows, runs)]
@@ -136,16 +123,18 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
             peer.problem = "it is not installed; with micromamba on PATH, run: python -m benchmarks --install steps"
 
     ours: dict[tuple[str, str], list[float]] = defaultdict(list)
-    with folder() as home, Server(home) as server:
+    programs = wheel_installation(LAST_RELEASE)
+    with folder() as home, folder() as other, Server(home) as server, Server(other, programs=programs) as released:
         workload, path = workloads.write(home, *workloads.WORKLOADS["empty"]), home / "result.json"
         deploy(server, "chain.py")
+        deploy(released, "chain.py")
         for number in range(rounds):
             for kind, count in lengths.items():
                 result = chain(server, kind, count, path)
                 ours[kind, "time"].append(result["seconds"] / count * 1000)
                 ours[kind, "cpu"].append(result["cpu"] / count * 1000)
-                if kind != "isolated":
-                    ours[kind, "mock"].append(against_mock(result["launch"], path) / count * 1000)
+                if kind in ("reusable", "fan-out"):
+                    ours[kind, "released"].append(chain(released, kind, count, path)["seconds"] / count * 1000)
             for kind, task in PARENTS.items():
                 ours[kind, "runs"].append(runs_per_hour(server, task, runs))
             for peer, count in peers:
@@ -153,16 +142,17 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
                     play(peer, count, home, workload)
 
     rows = []
-    # The limits only guard against a slowdown: the peers start no process, and do not run the SDK.
+    # The limit for isolated steps only guards against a slowdown: the peers start no process.
     for kind, what, baselines, target in (
-        ("reusable", f"chain of {long}, reusable", (temporal, untuned), ""),
+        ("reusable", f"chain of {long}, reusable", (temporal, untuned), "<= 0.5"),
+        ("fan-out", f"fan-out of {lengths['fan-out']}, reusable", (), ""),
         ("isolated", f"chain of {short}, isolated", (temporal, untuned), "<= 4.5"),
-        ("trace", f"{long} traces", (dbos,), "<= 3.5"),
+        ("trace", f"{long} traces", (dbos,), "<= 1.8"),
     ):
         times = ours[kind, "time"]
         rows += [Row(what, "ms/step", times, [1000 / r for r in peer.rates], peer.text, target) for peer in baselines]
-        if mock := ours[kind, "mock"]:
-            rows.append(Row(what, "ms/step", times, mock, "a server that answers at once", "<= 2"))
+        if before := ours[kind, "released"]:
+            rows.append(Row(what, "ms/step", times, before, f"Wingbeat {LAST_RELEASE}", "<= 0.6"))
         rows.append(Row("  CPU, server process", "ms/step", ours[kind, "cpu"]))
     rows += [
         Row(f"runs of one step, {kind}", "runs/h", ours[kind, "runs"], [3600 * r for r in peer.rates], peer.text)

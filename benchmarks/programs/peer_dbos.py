@@ -1,4 +1,4 @@
-"""A fan-out in DBOS with its records in SQLite; prints what it took. `peer_dbos.py steps|queue N`."""
+"""Steps or a fan-out in DBOS with its records in SQLite; prints what it took. `peer_dbos.py chain|queue N`."""
 
 import json
 import sqlite3
@@ -6,6 +6,7 @@ import sys
 import time
 from importlib.metadata import version
 
+from accounts import Account, book
 from dbos import DBOS
 from workload import work
 
@@ -16,13 +17,16 @@ DBOS(config={"name": "bench", "system_database_url": "sqlite:///dbos.sqlite", "l
 
 
 @DBOS.step()
-def step(i: int) -> int:
-    return work(i)
+def step(account: Account) -> Account:
+    return book(account)
 
 
 @DBOS.workflow()
-def steps(count: int) -> int:
-    return sum(step(i) for i in range(count))
+def chain(count: int) -> int:
+    account = Account()
+    for _ in range(count):
+        account = step(account)
+    return account.bookings
 
 
 @DBOS.workflow()
@@ -32,12 +36,12 @@ def one(i: int) -> int:
 
 def wide(count: int) -> float:
     begin = time.monotonic()
-    if KIND == "steps":
-        total = steps(count)
+    if KIND == "chain":
+        assert chain(count) == count
     else:
         handles = [DBOS.enqueue_workflow("bench", one, i) for i in range(count)]
         total = sum(handle.get_result(polling_interval_sec=OFTEN) for handle in handles)
-    assert total == count * (count - 1) // 2
+        assert total == count * (count - 1) // 2
     return time.monotonic() - begin
 
 

@@ -14,6 +14,7 @@ import time
 import uuid
 from pathlib import Path
 
+from accounts import Account, book
 from temporalio import activity, workflow
 from temporalio.testing import WorkflowEnvironment
 from temporalio.worker import UnsandboxedWorkflowRunner, Worker
@@ -30,18 +31,18 @@ TUNING = (
 
 
 @activity.defn
-async def step(i: int) -> int:
-    return i + 1
+async def step(account: Account) -> Account:
+    return book(account)
 
 
 @workflow.defn
 class Chain:
     @workflow.run
     async def run(self, steps: int) -> int:
-        value = 0
+        account = Account()
         for _ in range(steps):
-            value = await workflow.execute_activity(step, value, start_to_close_timeout=dt.timedelta(minutes=1))
-        return value
+            account = await workflow.execute_activity(step, account, start_to_close_timeout=dt.timedelta(minutes=1))
+        return account.bookings
 
 
 async def start_server(database: str, options: tuple[str, ...]) -> WorkflowEnvironment:
