@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import pickletools
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
@@ -10,7 +11,9 @@ from typing import Any, NamedTuple
 import msgpack
 from flyteidl2.core.types_pb2 import SimpleType
 from google.protobuf.json_format import MessageToDict
+from google.protobuf.struct_pb2 import Struct
 
+REMEMBERED_SCHEMAS = 64
 _URI_KEYS = ("path", "uri", "pickle_file")
 """How the SDK stores a File or Dir, a DataFrame, and a pickled dict inside a structured value."""
 _FILE_KEYS = {"path", "name", "format"}
@@ -34,7 +37,8 @@ class Location(NamedTuple):
 
 
 def may_name_data(interface: Any, side: str = "outputs") -> bool:
-    """False if all outputs or inputs of a `TypedInterface` are primitives, or lists, maps and unions of them."""
+    """False if all outputs or inputs of a `TypedInterface` are primitives, or lists, maps, unions and dataclasses of
+    them."""
     pending = [each.value.type for each in getattr(interface, side).variables]
     while pending:
         declared = pending.pop()
@@ -45,9 +49,37 @@ def may_name_data(interface: Any, side: str = "outputs") -> bool:
                 pending.extend(declared.union_type.variants)
             case "enum_type":
                 pass
+            case "simple" if declared.simple == SimpleType.STRUCT and _is_plain(declared.metadata.SerializeToString()):
+                pass
             case _ if kind != "simple" or declared.simple in _STRUCTURED:
                 return True
     return False
+
+
+@functools.lru_cache(REMEMBERED_SCHEMAS)
+def _is_plain(schema: bytes) -> bool:
+    """Whether a JSON schema, as a `Struct`, leaves no place in which `_in_structure` could find a location."""
+    try:
+        pending = [MessageToDict(Struct.FromString(schema))]
+    except ValueError:  # JSON has no NaN.
+        return False
+    while pending:
+        match pending.pop():
+            case {"type": "string" | "integer" | "number" | "boolean" | "null"}:
+                pass
+            case {"enum": list(values)} if not any(isinstance(each, dict | list) for each in values):
+                pass
+            case {"anyOf": list(parts)} | {"type": "array", "prefixItems": list(parts), "maxItems": _}:
+                pending.extend(parts)
+            case {"type": "array", "items": dict(item)} as array if "prefixItems" not in array:
+                pending.append(item)
+            case {"additionalProperties": False, "properties": dict(fields)} if fields.keys().isdisjoint(_URI_KEYS):
+                pending.extend(fields.values())
+            case {"additionalProperties": {"type": "integer" | "number" | "boolean"}} as it if "properties" not in it:
+                pass
+            case _:
+                return False
+    return True
 
 
 def in_literals(literals: Iterable[Any]) -> Iterator[Location]:
