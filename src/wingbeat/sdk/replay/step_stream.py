@@ -92,7 +92,8 @@ class StepStream(asyncio.Protocol):
 
     def abandon(self, step: Step) -> concurrent.futures.Future[None]:
         """Nobody waits for its end. The result completes when the server has answered its submission."""
-        step.answered = answered = concurrent.futures.Future()
+        answered: concurrent.futures.Future[None] = concurrent.futures.Future()
+        step.answered = answered
         answered.set_running_or_notify_cancel()  # A cancelled waiter must not cancel it.
         if step.action.started or step.is_lost or self.has_ended:
             self._forget(step)
@@ -131,7 +132,8 @@ class StepStream(asyncio.Protocol):
     def _send(self, message: Any) -> None:
         data = message.SerializeToString()
         length = len(data).to_bytes(LENGTH_BYTES, "big")
-        self._transport.write(b"%x\r\n%b%b\r\n" % (LENGTH_BYTES + len(data), length, data))
+        if not self._transport.is_closing():  # Otherwise `connection_lost` is about to be called.
+            self._transport.write(b"%x\r\n%b%b\r\n" % (LENGTH_BYTES + len(data), length, data))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport
