@@ -68,7 +68,8 @@ def build_job(
         body = pod(role)
         give_bucket_key(body["spec"], context.id)
         main = body["spec"]["containers"][0]
-        if not kind.writes_command and any(map(is_credential, main["env"])):
+        has_secrets = context.template.security_context.secrets or any(map(is_credential, main["env"]))
+        if has_secrets and not kind.writes_command:
             mask_output(main, context.template)
         specs.append(body["spec"])
         about = body["metadata"]
