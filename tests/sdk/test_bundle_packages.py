@@ -80,3 +80,19 @@ class Job:
     write(tmp_path, {"main.py": source, "unused.py": "", **dict.fromkeys(modules, "")})
     monkeypatch.syspath_prepend(tmp_path)
     assert {each.name for each in _completed({tmp_path / "main.py"}, tmp_path)} == {"main.py", *modules}
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "import os\ndef a():\n    pass\ndef b():\n    import late\ndef c():\n    pass\n",
+        'import late\nTEXT = """\ndef a():\n"""\n',
+        "import late\n@important\ndef a():\n    pass\n",
+        'import late\nTEXT = """\nimport unused\nclass A: ...\n"""\ndef a():\n    pass\n',
+    ],
+    ids=["between definitions", "definition in a string", "decorator", "import in a string"],
+)
+def test_imports_are_found_wherever_the_last_one_is(tmp_path, monkeypatch, source):
+    write(tmp_path, {"main.py": source, "late.py": "", "unused.py": ""})
+    monkeypatch.syspath_prepend(tmp_path)
+    assert {each.name for each in _completed({tmp_path / "main.py"}, tmp_path)} == {"main.py", "late.py"}

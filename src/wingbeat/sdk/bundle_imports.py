@@ -11,10 +11,12 @@ import contextlib
 import functools
 import importlib.machinery
 import importlib.util
+import os
+import re
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from . import bundle_credentials, bundle_packages
 from .needs import replace
@@ -26,6 +28,15 @@ _LIST = "def flyte._code_bundle._packaging:ls_files(source_path,copy_file_detect
 NEEDS = (_LIST, *bundle_packages.NEEDS, *bundle_credentials.NEEDS)
 """No file is added unless it is screened."""
 _SUFFIXES = importlib.machinery.SOURCE_SUFFIXES + importlib.machinery.EXTENSION_SUFFIXES
+_DEFINITION = re.compile(rb"\n(?:@|def |async def |class )")
+
+
+class _Import(NamedTuple):
+    """A dotted name in an import statement. Its last part may be a module, or a name in one."""
+
+    folder: Path | None
+    """Where a relative import starts."""
+    parts: tuple[str, ...]
 
 
 def install() -> None:
@@ -57,7 +68,7 @@ def _completed(listed: set[Path], root: Path) -> set[Path]:
     files, fresh = set(listed), listed
     whole: set[Path] = set()
     while fresh:
-        imported = {each for file in fresh for each in _imports_of(file)}
+        imported = _files_of({each for file in fresh for each in _imports_of(file)})
         found = {x for x in map(Path.resolve, imported) if x.is_relative_to(root) and not set(x.parts) & set(SITES)}
         for package in bundle_packages.packages_of(fresh, root) - whole:
             whole.add(package)
@@ -75,22 +86,30 @@ def _is_top_level(package: Path, root: Path) -> bool:
     return spec is not None and package in (Path(each).resolve() for each in spec.submodule_search_locations or ())
 
 
-def _imports_of(source: Path) -> Iterator[Path]:
+def _imports_of(source: Path) -> Iterator[_Import]:
     try:
-        tree = ast.parse(source.read_bytes() if source.suffix == ".py" else b"")
+        tree = _parse_imports(source.read_bytes() if source.suffix == ".py" else b"")
     except (OSError, SyntaxError, ValueError, RecursionError):
         return
     for node in _statements_in(tree):
         if isinstance(node, ast.Import):
             for alias in node.names:
-                yield from _absolute(alias.name.split("."))
+                yield _Import(None, tuple(alias.name.split(".")))
         elif isinstance(node, ast.ImportFrom):
             for alias in node.names:
-                parts = [*(node.module.split(".") if node.module else ()), alias.name]
+                parts = (*(node.module.split(".") if node.module else ()), alias.name)
                 if not node.level:
-                    yield from _absolute(parts)
+                    yield _Import(None, parts)
                 elif node.level <= len(source.parents):
-                    yield from _below(source.parents[node.level - 1], parts)
+                    yield _Import(source.parents[node.level - 1], parts)
+
+
+def _parse_imports(source: bytes) -> ast.AST:
+    """The module up to its first definition after the last `import`, which in most files is a small part."""
+    if end := _DEFINITION.search(source, source.rfind(b"import") + 1):
+        with contextlib.suppress(SyntaxError):  # That line is part of a string, or follows a decorator.
+            return ast.parse(source[: end.start() + 1])
+    return ast.parse(source)
 
 
 def _statements_in(tree: ast.AST) -> Iterator[ast.AST]:
@@ -102,13 +121,22 @@ def _statements_in(tree: ast.AST) -> Iterator[ast.AST]:
             pending += getattr(node, field, ())
 
 
-def _absolute(parts: list[str]) -> Iterator[Path]:
-    if parts[0] in SDK or parts[0] in sys.stdlib_module_names or not (spec := _spec_of(parts[0])):
-        return
-    if spec.has_location and spec.origin:
-        yield Path(spec.origin)
-    for folder in spec.submodule_search_locations or ():
-        yield from _below(Path(folder), parts[1:])
+def _files_of(imports: set[_Import]) -> set[Path]:
+    """Those of the modules, and of the packages on the way. Most imports share these, so each is looked for once."""
+    files: set[Path] = set()
+    names = {each.parts[0] for each in imports if each.folder is None} - {*SDK, *sys.stdlib_module_names}
+    specs = {name: spec for name in names if (spec := _spec_of(name))}
+    files.update(Path(spec.origin) for spec in specs.values() if spec.has_location and spec.origin)
+    below = [(str(each.folder), each.parts) for each in imports if each.folder is not None]
+    for each in imports:
+        if each.folder is None and (spec := specs.get(each.parts[0])):
+            below += [(folder, each.parts[1:]) for folder in spec.submodule_search_locations or ()]
+    steps = {(os.sep.join((top, *parts[:index])), part) for top, parts in below for index, part in enumerate(parts)}
+    folders = {folder for folder in {folder for folder, _ in steps} if Path(folder).is_dir()}
+    for folder, name in steps:
+        if folder in folders:
+            files.update(_module_files(Path(folder), name))
+    return files
 
 
 def _spec_of(name: str) -> importlib.machinery.ModuleSpec | None:
@@ -120,9 +148,6 @@ def _spec_of(name: str) -> importlib.machinery.ModuleSpec | None:
     return None
 
 
-def _below(folder: Path, parts: list[str]) -> Iterator[Path]:
-    """The files of the packages on the way, and of the module."""
-    for part in parts:
-        candidates = [*(folder / f"{part}{suffix}" for suffix in _SUFFIXES), folder / part / "__init__.py"]
-        yield from filter(Path.is_file, candidates)
-        folder /= part
+def _module_files(folder: Path, name: str) -> Iterator[Path]:
+    candidates = [*(folder / f"{name}{suffix}" for suffix in _SUFFIXES), folder / name / "__init__.py"]
+    return filter(Path.is_file, candidates)
