@@ -58,7 +58,7 @@ class ContentKeys:
         return found if len(sizes) <= MAX_FILES and sum(sizes) <= CONTENT_BYTES else {}
 
     async def _content(self, call: _Call, versions: dict[str, str]) -> str:
-        inputs = await self._digests.by_content(call.inputs, call.files)
+        inputs = await self._digests.by_content(call.inputs, call.files, versions)
         is_unchanged = await self._digests.versions(call.files) == versions
         return key_with(call.action, call.template, inputs) if is_unchanged else ""
 

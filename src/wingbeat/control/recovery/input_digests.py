@@ -63,7 +63,8 @@ class InputDigests:
         return exact(self.by_shape(inputs, await self._files_of(inputs, project)))
 
     async def content(self, inputs: Any, project: str) -> bytes:
-        return exact(await self.by_content(inputs, await self._files_of(inputs, project)))
+        found = await self._files_of(inputs, project)
+        return exact(await self.by_content(inputs, found, await self.versions(found)))
 
     def comparable(self, locations: Iterable[Location], project: str) -> list[str]:
         """The URIs that may count by content. A confined task must not learn what another project's files hold."""
@@ -92,9 +93,9 @@ class InputDigests:
         """The inputs with the names and sizes of files in place of their URIs."""
         return self._replaced(inputs, {uri: _digest(sorted(files.items())) for uri, files in found.items()})
 
-    async def by_content(self, inputs: Any, found: Files) -> Any:
+    async def by_content(self, inputs: Any, found: Files, versions: dict[str, str]) -> Any:
         """The inputs with digests of files in place of their URIs."""
-        digests = await asyncio.gather(*(self._content(uri, files) for uri, files in found.items()))
+        digests = await asyncio.gather(*(self._content(uri, files, versions[uri]) for uri, files in found.items()))
         return self._replaced(inputs, dict(zip(found, digests, strict=True)))
 
     async def _files_of(self, inputs: Any, project: str) -> Files:
@@ -118,8 +119,8 @@ class InputDigests:
         except (OutsideStorage, StorageRefusal):
             return uuid.uuid4().hex  # It equals no other.
 
-    async def _content(self, uri: str, files: dict[str, int]) -> str:
-        key = f"{uri} {await self._version(uri)} {_digest(sorted(files))}"
+    async def _content(self, uri: str, files: dict[str, int], version: str) -> str:
+        key = f"{uri} {version} {_digest(sorted(files))}"
         digest = self._contents.get(key) or await self._hashing.run(key, partial(self._hash_in_thread, uri, files))
         self._contents[key] = digest
         return digest
