@@ -185,6 +185,13 @@ def test_checks_and_settings_import_no_wire() -> None:
     assert subprocess.run([sys.executable, "-c", program]).returncode == 0
 
 
+@pytest.mark.usefixtures("starts_processes")
+def test_commands_that_read_runs_do_not_import_the_control_plane() -> None:
+    modules = ", ".join(f"wingbeat.cli.{name}" for name in ("why", "runs", "status", "usage"))
+    program = f"import sys, {modules}; sys.exit('wingbeat.control' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", program]).returncode == 0
+
+
 def test_links_have_names_and_may_have_commas(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(
         "WINGBEAT_LOG_LINKS", "Loki=https://loki.example/{{ .podName }}?a,b=c, Trail=http://trail.example"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -11,7 +12,6 @@ from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorIn
 from wingbeat.resources.event_data import ReplayDifference, Retry, SystemFailure
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.sdk.text.commands import command_line
-from wingbeat.server.api.jobs import Job
 from wingbeat.server.api.missing_code import advice_for, full_text, missing_module
 from wingbeat.server.api.words import (
     cache_words,
@@ -23,6 +23,9 @@ from wingbeat.server.api.words import (
     source_words,
     span_words,
 )
+
+if TYPE_CHECKING:
+    from wingbeat.server.api.jobs import Job  # It imports the control plane, which `wingbeat why` would wait for.
 
 SHOWN_CHILDREN = 5
 CHILD_LIMIT_VARIABLE = "_F_P_CNC"
