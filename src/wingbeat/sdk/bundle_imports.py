@@ -11,7 +11,6 @@ import contextlib
 import functools
 import importlib.machinery
 import importlib.util
-import os
 import re
 import sys
 from collections.abc import Callable, Iterator
@@ -131,7 +130,7 @@ def _files_of(imports: set[_Import]) -> set[Path]:
     for each in imports:
         if each.folder is None and (spec := specs.get(each.parts[0])):
             below += [(folder, each.parts[1:]) for folder in spec.submodule_search_locations or ()]
-    steps = {(os.sep.join((top, *parts[:index])), part) for top, parts in below for index, part in enumerate(parts)}
+    steps = {("/".join((top, *parts[:index])), part) for top, parts in below for index, part in enumerate(parts)}
     folders = {folder for folder in {folder for folder, _ in steps} if Path(folder).is_dir()}
     for folder, name in steps:
         if folder in folders:
