@@ -7,6 +7,7 @@ import pydantic
 import pytest
 from flyte._cache.cache import VersionParameters
 from flyte._cache.policy_function_body import FunctionBodyPolicy
+from flyte.models import ActionID
 from flyte.types import TypeEngine
 from flyte.types._type_engine import DataclassTransformer, PydanticTransformer
 
@@ -19,6 +20,9 @@ def install(monkeypatch):
     monkeypatch.setattr(FunctionBodyPolicy, "get_version", inspect.unwrap(FunctionBodyPolicy.get_version))
     for each in (DataclassTransformer, PydanticTransformer):
         monkeypatch.setattr(each, "get_literal_type", inspect.unwrap(each.get_literal_type))
+    monkeypatch.setattr(TypeEngine, "get_transformer", vars(TypeEngine)["get_transformer"])
+    monkeypatch.setattr(TypeEngine, "_REGISTRY", dict(TypeEngine._REGISTRY))
+    monkeypatch.setattr(ActionID, "__rich_repr__", ActionID.__rich_repr__)
     return call_specs.install
 
 
@@ -54,3 +58,19 @@ def test_classes_of_one_name_keep_their_schemas_whatever_a_caller_does_to_one(in
     for each in classes:
         TypeEngine.to_literal_type(each).metadata.Clear()
     assert list(map(TypeEngine.to_literal_type, classes)) == expected
+
+
+def test_a_transformer_that_is_registered_or_replaced_later_is_used(install):
+    install()
+    kind = dataclasses.make_dataclass("Point", ["x"])
+    assert isinstance(TypeEngine.get_transformer(kind), DataclassTransformer)
+    for other in (TypeEngine.get_transformer(str), TypeEngine.get_transformer(int)):
+        TypeEngine.register_additional_type(other, kind, override=True)
+        assert TypeEngine.get_transformer(kind) is other
+
+
+def test_an_id_is_formatted_as_by_the_sdk(install):
+    ids = [ActionID(name="a0"), ActionID(name="a1", run_name="r'1", project="p", domain="d", org="o")]
+    expected = list(map(repr, ids))
+    install()
+    assert list(map(repr, ids)) == expected

@@ -64,6 +64,15 @@ def test_what_the_sdk_sends_becomes_a_job_whose_pods_can_be_given_secrets(name: 
     assert given == list(range(1 if kind.task_type == "ray" else 0, len(specs)))
 
 
+@pytest.mark.parametrize("name", SENT)
+def test_a_job_with_a_secret_masks_its_output_also_without_a_token(name: str):
+    template = sent(name)
+    (kind,) = (kind for kind in KINDS if kind.task_type == template.type)
+    assert "-ISc" not in json.dumps(build_all(kind, template).body)
+    template.security_context.secrets.add(key="api-key", env_var="API_KEY")
+    assert ("-ISc" in json.dumps(build_all(kind, template).body)) == (kind is not SPARK)
+
+
 @pytest.mark.parametrize(
     "setting",
     [
