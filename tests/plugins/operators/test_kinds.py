@@ -11,6 +11,7 @@ import pytest
 
 from wingbeat.plugins.operators import DASK, KINDS, RAY, SPARK, Kind
 from wingbeat.plugins.operators.plugin import missing
+from wingbeat.plugins.pod import PodSettings
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.server.kubernetes.chart.rbac import JOBS
 
@@ -70,7 +71,8 @@ def test_a_job_with_a_secret_masks_its_output_also_without_a_token(name: str):
     (kind,) = (kind for kind in KINDS if kind.task_type == template.type)
     assert "-ISc" not in json.dumps(build_all(kind, template).body)
     template.security_context.secrets.add(key="api-key", env_var="API_KEY")
-    assert ("-ISc" in json.dumps(build_all(kind, template).body)) == (kind is not SPARK)
+    body = build_all(kind, template, PodSettings(secrets_webhook=True)).body
+    assert ("-ISc" in json.dumps(body)) == (kind is not SPARK)
 
 
 @pytest.mark.parametrize(

@@ -83,9 +83,10 @@ def _without_signature(original: Any) -> Any:
     """The SDK formats the id of each call for its debug log, and `rich` inspects the constructor's signature for it."""
     fields = dataclasses.fields(import_module("flyte.models").ActionID)
 
-    def __rich_repr__(self: Any) -> Iterator[tuple[str, Any, Any]]:
+    def __rich_repr__(self: Any) -> Iterator[Any]:
         for field in fields:
-            yield field.name, getattr(self, field.name), field.default
+            value = getattr(self, field.name)
+            yield value if field.default is dataclasses.MISSING else (field.name, value, field.default)
 
     return __rich_repr__
 
