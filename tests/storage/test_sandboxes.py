@@ -27,6 +27,26 @@ env = flyte.TaskEnvironment("built", image=image)
 def main() -> str:
     return pathlib.Path("/opt/words/word.txt").read_text()
 """
+WITH_PANDAS = """
+import sys
+PRELOADED = "pandas.core" in sys.modules
+import flyte, pandas as pd, pyarrow.parquet as pq
+env = flyte.TaskEnvironment("frames")
+
+@env.task
+async def double(frame: pd.DataFrame) -> tuple[pd.DataFrame, bool]:
+    uri = flyte.ctx().raw_data_path.get_random_remote_path("frame.parquet")
+    (frame * 2).to_parquet(uri)
+    assert pq.read_table(uri).to_pandas().equals(pd.read_parquet(uri))
+    return pd.read_parquet(uri), PRELOADED
+
+@env.task
+async def main() -> str:
+    frame = pd.DataFrame({"a": [1, 2]})
+    for _ in range(3):
+        frame, preloaded = await double(frame)
+    return f"sum={frame.a.sum()},preloaded={preloaded}"
+"""
 
 
 class BucketTeam(Team):
@@ -67,6 +87,14 @@ def test_a_task_reaches_nothing_of_another_project_or_of_the_server(team: Bucket
     } == {}
     assert s3.store().get(of_hr[0].removeprefix(f"s3://{BUCKET}/")).bytes() == b"salaries"
     assert "my key is ***" in team.logs(result["run"])
+
+
+def test_tasks_are_forked_and_their_preloaded_libraries_use_the_proxy(team: BucketTeam, tmp_path: Path) -> None:
+    (tmp_path / "frames.py").write_text(WITH_PANDAS)
+    run = team.start("frames", "main", cwd=tmp_path)
+    details = team.finish(run, 600)
+    assert details.get("outputs") == ["sum=24,preloaded=True"], details
+    assert "fresh interpreter" not in team.logs(run)
 
 
 def test_an_input_of_another_project_reaches_a_task_a_worker_and_a_container(

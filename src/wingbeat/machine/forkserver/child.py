@@ -24,6 +24,7 @@ from typing import Any, NoReturn, Protocol
 
 from ...sdk.modules import PROGRAMS
 from ...sdk.runtime import ports, unobserved
+from ...sdk.runtime.bucket_proxy import PROXY_VARIABLE
 from ...sdk.runtime.masking import SOURCES_VARIABLE
 from ..observation import launch as observation
 from ..system import host, mount_namespace, port_guard
@@ -53,7 +54,7 @@ START_VARIABLES = ("LD_", "PYTHON", "MALLOC_", "GLIBC_TUNABLES")
 FOLLOWED_VARIABLES = (
     *("PYTHONUNBUFFERED", "PYTHONPATH", "PYTHONIOENCODING", "PYTHONDONTWRITEBYTECODE", "HOME", "PATH", "TMPDIR", "TZ"),
     *("FSSPEC_CONFIG_DIR", "LOG_LEVEL", "USER_LOG_LEVEL", "LOG_FORMAT", "LC_ALL", "LC_CTYPE", "LANG"),
-    SOURCES_VARIABLE,
+    *(SOURCES_VARIABLE, PROXY_VARIABLE),
 )
 """A fork applies these again, in `run_sdk` or when the SDK initializes."""
 LOCALE_VARIABLES = ("LC_ALL", "LC_CTYPE", "LANG")
