@@ -185,7 +185,7 @@ async def test_a_task_that_calls_no_other_starts_no_controller_thread(folders, t
 
 
 CONVERTING = """
-import dataclasses, sys
+import dataclasses, sys, typing
 import flyte, pydantic
 from flyte.types import TypeEngine
 
@@ -199,11 +199,14 @@ class Order:
 class Invoice(pydantic.BaseModel):
     lines: list[str]
 
+class Totals(typing.TypedDict):
+    cents: int
+
 @env.task
 async def convert() -> int:
-    for value in (Order({"tea": 2}), Invoice(lines=["tea"])):
-        literal = await TypeEngine.to_literal(value, type(value), TypeEngine.to_literal_type(type(value)))
-        assert await TypeEngine.to_python_value(literal, type(value)) == value
+    for kind, value in {Order: Order({"tea": 2}), Invoice: Invoice(lines=["tea"]), Totals: {"cents": 9}}.items():
+        literal = await TypeEngine.to_literal(value, kind, TypeEngine.to_literal_type(kind))
+        assert await TypeEngine.to_python_value(literal, kind) == value
     print("imported", sorted(set(sys.modules) - before))
     return 1
 """

@@ -37,6 +37,7 @@ PRELOAD = (
     "opentelemetry.propagate",
     "opentelemetry.trace",
     "pydantic._internal._dataclasses",
+    "pydantic.type_adapter",
     "pyqwest._glue",
 )
 """A fork needs the first six. The others only save time, and are skipped if missing."""

@@ -37,7 +37,7 @@ def cache_converters() -> None:
         sample = dataclasses.make_dataclass("Sample", fields.items(), namespace={"__module__": __name__})
         importlib.import_module("mashumaro.jsonschema").build_json_schema(sample).to_dict()
         model = sys.modules["pydantic"].create_model("Sample", **{name: (kind, ...) for name, kind in fields.items()})
-        model.model_json_schema()
+        sys.modules["mashumaro.jsonschema.models"].JSONSchema.from_dict(model.model_json_schema())
 
 
 def _metadata_finders() -> list[Any]:
