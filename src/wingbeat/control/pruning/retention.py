@@ -308,7 +308,8 @@ class Retention:
         by_run: Named = await self._db.read(lambda c: named(c, folders, cached_since=since, within=policy.within))
         in_data: dict[Owner | None, set[Owner]] = defaultdict(set)
         self._pickles.begin_sweep()
-        messages = [uri for uri in stored if uri.endswith(_MESSAGES)]
+        shortest = len(self._storage.base_uri.rstrip("/"))  # Most messages of a map are too short to hold a URI.
+        messages = [uri for uri, info in stored.items() if uri.endswith(_MESSAGES) and info.size > shortest]
         for start in range(0, len(messages), READ_AT_ONCE):
             part = messages[start : start + READ_AT_ONCE]
             found = await asyncio.gather(*(self._named_in(uri, folders) for uri in part))
