@@ -69,3 +69,10 @@ def test_the_cache_and_a_recovery_follow_the_rule_for_reuse(back_end, tmp_path):
     earlier, (total, audit) = run(REUSED, "branches")
     _, (new_total, new_audit) = run(REUSED.replace("old rows", "new rows"), "branches", "--recover", earlier)
     assert new_total != total and new_audit == audit
+
+
+def test_the_cache_compares_a_file_that_was_stored_again_by_content(with_storage):
+    mode = {"CONTRACT_REUSABLE": "1" * with_storage.reusable}
+    ((first, equal, other),) = with_storage.server.go("reused", "stores_again", timeout=500, **mode)["outputs"]
+    assert equal == first
+    assert (first.split()[0], other.split()[0]) == ("same", "else")

@@ -5,6 +5,7 @@ import os
 import uuid
 
 import flyte
+from flyte.io import File
 
 MODE = {name: os.environ.get(name, "") for name in ("CONTRACT_REUSABLE", "CONTRACT_IMAGE")}
 OPTIONS = {
@@ -53,3 +54,19 @@ async def branches() -> list[str]:
 @parents.task
 async def bill() -> str:
     return await price()
+
+
+@env.task(cache="auto")
+async def read_once(file: File) -> str:
+    async with file.open("rb") as stream:
+        return f"{bytes(await stream.read()).decode()} {uuid.uuid4()}"
+
+
+@parents.task
+async def stores_again() -> list[str]:
+    results = []
+    for content in (b"same", b"same", b"else"):
+        async with (file := File.new_remote("rows.csv")).open("wb") as stream:
+            await stream.write(content)
+        results.append(await read_once(file))
+    return results
