@@ -7,6 +7,7 @@ command runs, so that a refusal names the wrong fields of all inputs.
 from __future__ import annotations
 
 import functools
+import os
 import re
 import typing
 import warnings
@@ -29,6 +30,7 @@ from ..inputs.python_types import PythonShapes
 from ..inputs.scalars import Clock
 from ..inputs.shapes import Record, Scalar, Shape, Union, Untyped
 from ..needs import replace, replace_coroutine
+from .protocol import SCHEME
 
 _OBJECT = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*")
 """MODULE:NAME, by which the SDK finds the value of a pickled input."""
@@ -173,9 +175,13 @@ def _from_location(ctx: click.Context, text: str, kind: str) -> Any:
 
     reader = {"File": FileParamType, "Dir": DirParamType, "DataFrame": StructuredDatasetParamType}[kind]
     try:
-        return reader().convert(text, None, ctx)
+        stored = reader().convert(text, None, ctx)
     except click.BadParameter:
         raise ValueError(f"{text!r:.200} is neither a URI nor the path of a {kind}") from None
+    if kind == "DataFrame" and stored.uri.startswith("/") and not os.path.exists(stored.uri):  # noqa: PTH110 (it never raises)
+        # It was uploaded to a folder that this client cannot see. The SDK would try to upload that path again.
+        stored.uri = SCHEME + stored.uri
+    return stored
 
 
 def _locate(ctx: click.Context, text: str, kind: str) -> dict[str, Any]:
