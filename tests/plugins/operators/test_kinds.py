@@ -13,6 +13,7 @@ from wingbeat.plugins.operators import DASK, KINDS, RAY, SPARK, Kind
 from wingbeat.plugins.operators.plugin import missing
 from wingbeat.plugins.pod import PodSettings
 from wingbeat.plugins.protocol import PermanentPluginError
+from wingbeat.sdk.runtime.secret_sources import SOURCES_VARIABLE
 from wingbeat.server.kubernetes.chart.rbac import JOBS
 
 from .support import SENT, build_all, sent
@@ -71,8 +72,8 @@ def test_a_job_with_a_secret_masks_its_output_also_without_a_token(name: str):
     (kind,) = (kind for kind in KINDS if kind.task_type == template.type)
     assert "-ISc" not in json.dumps(build_all(kind, template).body)
     template.security_context.secrets.add(key="api-key", env_var="API_KEY")
-    body = build_all(kind, template, PodSettings(secrets_webhook=True)).body
-    assert ("-ISc" in json.dumps(body)) == (kind is not SPARK)
+    body = build_all(kind, template, PodSettings(secrets_webhook=True))[:2]
+    assert ("-ISc" in json.dumps(body)) == (SOURCES_VARIABLE in json.dumps(body)) == (kind is not SPARK)
 
 
 @pytest.mark.parametrize(

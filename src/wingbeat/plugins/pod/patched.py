@@ -31,10 +31,10 @@ def name_secrets(container: Json, template: Any) -> None:
 
 
 def mask_output(container: Json, template: Any) -> None:
-    """For a container of a job, which gets no hooks. One that does not run the task stays as it is."""
+    """For a container of a job, which gets no hooks. Ray runs the command of one container in another."""
+    name_secrets(container, template)
     part = "command" if container.get("command") else "args"
     if (container.get(part) or [""])[0] in ("a0", "clustered"):
         # Ray passes the command to a shell, and quotes only words that have a space.
         (program,) = bundle(Path(output_masking.__file__))
         container[part] = ["python", "-ISc", f"{program} ", *container[part]]
-        name_secrets(container, template)
