@@ -18,6 +18,8 @@ import types
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple, cast
 
+from ..runtime.imports import WINGBEAT_FOLDER
+
 CONTAINERS = (list, dict, set, collections.deque)
 MAX_METHOD_DEPTH = 3
 """How far the methods of a value are followed to see whether they change it."""
@@ -338,9 +340,10 @@ def _files_that_mention(name: str, code: types.CodeType | None) -> list[str]:
     """Among the project's imported modules and the file of `code`. Wingbeat itself can be an editable installation."""
     files = {code.co_filename} if code else set()
     for module_name, module in list(sys.modules.items()):
-        if type(module) is types.ModuleType and module_name.partition(".")[0] != "wingbeat" and is_own(module_name):
+        if type(module) is types.ModuleType and is_own(module_name):
             files.add(vars(module).get("__file__") or "")
-    return [file for file in files if file.endswith(".py") and name in "".join(linecache.getlines(file))]
+    sources = (file for file in files if file.endswith(".py") and not file.startswith(WINGBEAT_FOLDER))
+    return [file for file in sources if name in "".join(linecache.getlines(file))]
 
 
 @functools.lru_cache(maxsize=256)
