@@ -152,21 +152,22 @@ def test_the_cluster_ends_the_pod(chosen, pods, way):
 @on("Pod")
 @pytest.mark.parametrize("completed", [True, False], ids=["after it has completed", "while it runs"])
 def test_a_container_tasks_pod_is_deleted_while_the_server_is_down(chosen, pods, completed):
-    """Its command exits with 0 either way."""
+    """Its command exits with 0 either way. The pod lives on, because its uploader needs the server's bucket proxy."""
     server = chosen.server
     run = server.start("ends", "container", "--name", "shuts_down")
     (child,) = server.until(run, lambda seen: [each["id"] for each in seen if each["id"] != "a0"], 200)
     ((name, pod),) = pods.ready(f"run={run},action={child}", 1).items()
+
+    def has_exited():
+        return "terminated" in pods.get(f"{NAMESPACE}/pods/{name}")["status"]["containerStatuses"][0]["state"]
+
     with server.stopped():
         if completed:
             container = pod["status"]["containerStatuses"][0]["containerID"].rpartition("/")[2]
             pods.node.command("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGTERM", container)
-            pods.wait_until_finished([name])
+            until(has_exited, 100, "the command exits", interval=0.5)
         pods.api.request("DELETE", f"{NAMESPACE}/pods/{name}")
-        pods.wait_until_finished([name])
-        if os.environ.get("RECORD_PODS"):
-            way = f"deletion of a container task {'after' if completed else 'before'} its end"
-            record(way, {"returns early": pods.get(f"{NAMESPACE}/pods/{name}")})
+        until(has_exited, 100, "the command exits", interval=0.5)
     if completed:
         assert result_of_action(server.finish(run, 200)["actions"][child]) == SUCCESS
         return
