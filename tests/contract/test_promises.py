@@ -102,7 +102,8 @@ def test_tasks_outlive_a_killed_server_and_a_parent_gets_the_result_that_came_me
     ends, runs = run.gate("ends"), run.gate("runs")
     with server_is("down", chosen.server):
         ends.open()
-        gone([ends.pid])
+        if not hasattr(chosen.server, "api"):  # A pod waits for the server's bucket proxy.
+            gone([ends.pid])
     runs.open()
     done = run.finish()
     assert done["outputs"] == [["ends", "runs"]], done
