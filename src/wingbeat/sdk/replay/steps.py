@@ -18,7 +18,8 @@ from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
 from ..needs import replace_coroutine, unmet
-from . import aborts
+from .aborts import NEEDS as ABORT_NEEDS
+from .aborts import note_submission
 from .branches import hidden
 from .differences import action_id
 from .step_stream import StepStream
@@ -29,7 +30,7 @@ _WATCH = "async flyte._internal.controllers.remote._informer:Informer.watch(self
 _FIELDS = ("action_id", "parent_action_name", "group", "task", "trace", "inputs_uri", "run_output_base", "cache_key")
 NEEDS = (
     _WATCH,
-    *aborts.NEEDS,
+    *ABORT_NEEDS,
     *(f"attribute {_ACTION}.{name}" for name in (*_FIELDS, "queue")),
     f"def {_ACTION}.merge_state(self,obj)!",
     "flyte._context:root_context_var",
@@ -97,12 +98,12 @@ class Steps:
                 with waiting.on("children", action.name):
                     await step.wait()
         except asyncio.CancelledError:
-            aborts.note_submission(action, stream.abandon(step))
+            note_submission(action, stream.abandon(step))
             raise
         finally:
             waiting.exempt.discard(task)
         if step.is_lost:
-            aborts.note_submission(action, stream.abandon(step))
+            note_submission(action, stream.abandon(step))
             return None
         return action
 
