@@ -123,6 +123,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
         sides = []
         for version in ("current", "released"):
             folder = stack.enter_context(tempfile.TemporaryDirectory())
+            Path(folder).chmod(0o711)  # PostgreSQL runs as a user of its own.
             command = [*ISOLATED, sys.executable, "-m", __name__, folder, version]
             env = os.environ | {"TMPDIR": folder, "AWS_METADATA_ENDPOINT": "http://127.0.0.1:9"}
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=env)
