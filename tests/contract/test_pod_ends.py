@@ -14,7 +14,6 @@ from .test_ends import FINISHED, on
 from .test_ends import chosen as chosen
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
-NAMESPACE = "/api/v1/namespaces/wingbeat-project-default"
 SYSTEM = "/api/v1/namespaces/kube-system"
 GRACE = 20
 SCRATCH = {"name": "scratch", "emptyDir": {"sizeLimit": "1Mi"}}
@@ -23,12 +22,13 @@ SCRATCH = {"name": "scratch", "emptyDir": {"sizeLimit": "1Mi"}}
 class Pods:
     def __init__(self, server):
         self.api, self.node, self._restart_node = server.api, server.node, server.restart_node
+        self.namespace = f"/api/v1/namespaces/{server.namespace}"
 
     def get(self, path):
         return json.loads(self.api.request("GET", path))
 
     def list(self, labels):
-        return self.get(f"{NAMESPACE}/pods?labelSelector={labels.replace('=', '%3D')}")["items"]
+        return self.get(f"{self.namespace}/pods?labelSelector={labels.replace('=', '%3D')}")["items"]
 
     def change(self, path, edit):
         def written():
@@ -44,7 +44,7 @@ class Pods:
         def has_logged(pod):
             with contextlib.suppress(OSError):
                 container = pod["spec"]["containers"][0]["name"]
-                path = f"{NAMESPACE}/pods/{pod['metadata']['name']}/log?container={container}"
+                path = f"{self.namespace}/pods/{pod['metadata']['name']}/log?container={container}"
                 return b"ready to end" in self.api.request("GET", path)
 
         def found():
@@ -68,7 +68,7 @@ class Pods:
     def end(self, way, pods):
         for pod in pods:
             name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
-            path = f"{NAMESPACE}/pods/{name}"
+            path = f"{self.namespace}/pods/{name}"
             if way == "eviction":
                 self.api.request("POST", f"{path}/eviction", {"metadata": {"name": name}})
             elif way == "deletion":
@@ -102,11 +102,12 @@ def is_final(pod):
 @pytest.fixture
 def pods(chosen):
     """New pods get a short grace period, and a volume that a test can overfill."""
-    pods, path = Pods(chosen.server), f"{NAMESPACE}/podtemplates/tests"
+    pods = Pods(chosen.server)
+    path = f"{pods.namespace}/podtemplates/tests"
     before = pods.get(path)["template"]
     for pod in pods.list("wingbeat.dev/reusable"):  # One request for all of them can time out.
         with contextlib.suppress(HTTPError):  # It may have ended meanwhile.
-            pods.api.request("DELETE", f"{NAMESPACE}/pods/{pod['metadata']['name']}?gracePeriodSeconds=1")
+            pods.api.request("DELETE", f"{pods.namespace}/pods/{pod['metadata']['name']}?gracePeriodSeconds=1")
     until(lambda: not pods.list("wingbeat.dev/reusable"), 120, lambda: "idle workers of other tests are still there")
 
     def edit(found):
@@ -138,7 +139,7 @@ def test_the_cluster_ends_the_pod(chosen, pods, way):
     with server.stopped() if down else contextlib.nullcontext(), pods.end(way, list(found.values())):
         pods.wait_until_finished(found)
         if down and os.environ.get("RECORD_PODS"):
-            ended = [pods.get(f"{NAMESPACE}/pods/{name}") for name in found]
+            ended = [pods.get(f"{pods.namespace}/pods/{name}") for name in found]
             record(way, {behaviour_of(actions[pod["metadata"]["labels"]["action"]]): pod for pod in ended})
     children = [each for each in server.finish(run, 400)["actions"].values() if each["parent"]]
     assert {behaviour_of(each): result_of_action(each) for each in children} == expected, children
@@ -149,25 +150,25 @@ def test_the_cluster_ends_the_pod(chosen, pods, way):
     until(lambda: not terminating(), 60, terminating, interval=0.5)
 
 
-@on("Pod")
 @pytest.mark.parametrize("completed", [True, False], ids=["after it has completed", "while it runs"])
-def test_a_container_tasks_pod_is_deleted_while_the_server_is_down(chosen, pods, completed):
-    """Its command exits with 0 either way. The pod lives on, because its uploader needs the server's bucket proxy."""
-    server = chosen.server
+def test_in_one_namespace_a_container_tasks_pod_is_deleted_while_the_server_is_down(
+    one_namespace, starts_processes, completed
+):
+    """Its command exits with 0 either way. In a project's namespace, its uploader would wait for the server."""
+    server, pods = one_namespace, Pods(one_namespace)
     run = server.start("ends", "container", "--name", "shuts_down")
     (child,) = server.until(run, lambda seen: [each["id"] for each in seen if each["id"] != "a0"], 200)
     ((name, pod),) = pods.ready(f"run={run},action={child}", 1).items()
-
-    def has_exited():
-        return "terminated" in pods.get(f"{NAMESPACE}/pods/{name}")["status"]["containerStatuses"][0]["state"]
-
     with server.stopped():
         if completed:
             container = pod["status"]["containerStatuses"][0]["containerID"].rpartition("/")[2]
             pods.node.command("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGTERM", container)
-            until(has_exited, 100, "the command exits", interval=0.5)
-        pods.api.request("DELETE", f"{NAMESPACE}/pods/{name}")
-        until(has_exited, 100, "the command exits", interval=0.5)
+            pods.wait_until_finished([name])
+        pods.api.request("DELETE", f"{pods.namespace}/pods/{name}")
+        pods.wait_until_finished([name])
+        if os.environ.get("RECORD_PODS"):
+            way = f"deletion of a container task {'after' if completed else 'before'} its end"
+            record(way, {"returns early": pods.get(f"{pods.namespace}/pods/{name}")})
     if completed:
         assert result_of_action(server.finish(run, 200)["actions"][child]) == SUCCESS
         return
