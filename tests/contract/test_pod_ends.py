@@ -21,7 +21,7 @@ SCRATCH = {"name": "scratch", "emptyDir": {"sizeLimit": "1Mi"}}
 
 class Pods:
     def __init__(self, server):
-        self.api, self.node, self._restart_node = server.api, server.node, server.restart_node
+        self.api, self.node, self._server = server.api, server.node, server
         self.namespace = f"/api/v1/namespaces/{server.namespace}"
 
     def get(self, path):
@@ -80,7 +80,7 @@ class Pods:
                 self.node.command("dd", "if=/dev/zero", f"of={file}", "bs=1M", "count=3")
         with contextlib.ExitStack() as stack:
             if way == "power loss":
-                self._restart_node()
+                self._server.restart_node()
             elif way == "preemption by the kubelet":
                 self.api.request("POST", f"{SYSTEM}/pods", self._critical_pod(pods[0]["spec"]))
                 stack.callback(self.api.request, "DELETE", f"{SYSTEM}/pods/critical?gracePeriodSeconds=0")
