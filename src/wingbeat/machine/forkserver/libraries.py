@@ -31,7 +31,6 @@ ON_FIRST_USE = {
     "pyarrow.pandas_compat": ("pyarrow.lib", "pandas.core"),
     "pyarrow.vendored.version": ("pyarrow.lib", "pandas.core"),
     "pyarrow.parquet": ("pyarrow.lib", "pandas.core"),
-    "pyarrow.dataset": ("pyarrow.lib", "pandas.core"),
     "narwhals._pandas_like.namespace": ("narwhals", "pandas.core"),
     "narwhals._interchange.dataframe": ("narwhals", "pandas.core"),
     "narwhals.stable.v2._namespace": ("narwhals.stable.v2", "pandas.core"),
