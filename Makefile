@@ -78,7 +78,8 @@ bench: setup
 
 bench-page: setup
 	@$(BIN)/python -m benchmarks --rounds 5 journey
-	@$(BIN)/python -m benchmarks --install terminal edits second_run peers steps suspended ray_serve ingress idle slurm executor
+	@$(BIN)/python -m benchmarks --install terminal edits last_step observation second_run peers isolated_map steps step_code
+	@$(BIN)/python -m benchmarks --install suspended ray_serve ingress idle slurm executor backup
 	@$(BIN)/python -m benchmarks.report
 
 lock: $(STAMP)

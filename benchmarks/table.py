@@ -18,15 +18,21 @@ RESULTS = Path(__file__).parent / "results"
 PUBLISHED = (
     "terminal",
     "edits",
+    "last_step",
+    "observation",
+    "second_run",
     "journey",
     "peers",
+    "isolated_map",
     "steps",
+    "step_code",
     "suspended",
     "ray_serve",
     "ingress",
     "idle",
     "slurm",
     "executor",
+    "backup",
 )
 """The benchmarks that have a table in README.md."""
 ADDED_DISK = ", added disk"
