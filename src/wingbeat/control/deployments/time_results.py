@@ -12,6 +12,7 @@ import msgspec
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 
+from wingbeat.control.deployments.rerun_times import is_for_another_time
 from wingbeat.control.deployments.schedule_history import ScheduleHistory
 from wingbeat.control.deployments.ticks import IN_BACKFILL, KEPT, LABEL_BACKFILL, LATE, Tick, irregular_ticks
 from wingbeat.control.deployments.triggers import KEY, Key
@@ -74,7 +75,8 @@ def runs_due(c: Connection, key: Key, start: dt.datetime, end: dt.datetime) -> I
             backfill = spec.labels.values.get(LABEL_BACKFILL, "") if trigger else ""
             if due and start <= due < end:
                 lineage[name] = due
-                yield DueRun(due, TimeRun(name, _run_result(ActionPhase(phase)), backfill))
+                if not is_for_another_time(spec):
+                    yield DueRun(due, TimeRun(name, _run_result(ActionPhase(phase)), backfill))
             elif due and due >= end and not backfill:  # The schedule fires in order, so it has passed the range.
                 only = f"AND (trigger_name = '' OR {IN_BACKFILL})"
         at, after = rows[-1][:2]

@@ -23,6 +23,7 @@ from wingbeat.control.data.taskactions import root_action, run_annotations
 from wingbeat.control.data.uploads import check_copied_inputs
 from wingbeat.control.deployments.declared import check_task, take_declared
 from wingbeat.control.deployments.overlap import SERIAL, overlap_policy
+from wingbeat.control.deployments.rerun_times import note_scheduled_input
 from wingbeat.control.deployments.tasks import find_spec, missing_task, task_short_name
 from wingbeat.control.deployments.triggers import find_trigger, missing_trigger, trigger_key
 from wingbeat.control.notifications import notices
@@ -181,9 +182,10 @@ class Submission:
             due = request.run_start_time if request.HasField("run_start_time") else wire.timestamp(at)
             wanted.run_spec.run_start_time.CopyFrom(due)
         start = wire.from_timestamp(wanted.run_spec.run_start_time)
+        seen = as_the_task_sees_them(inputs, start)
+        await note_scheduled_input(self._records, self._storage, run, wanted.run_spec, seen)
         record = self.record(id, wanted, request.source, at)
         record.input_uri, record.run_output_base = input_uri, base
-        seen = as_the_task_sees_them(inputs, start)
         user = "" if caller().workload else caller_name(wanted.deployed_by)
         annotations = run_annotations(wanted.run_spec, self._settings, start, recover_from=recover_from, user=user)
         if wanted.trigger_name and overlap_policy(wanted.run_spec, self._settings.overlap_by_queue) in SERIAL:
