@@ -5,18 +5,26 @@ import datetime as dt
 import msgspec
 import pytest
 from flyteidl2.common.identifier_pb2 import RunIdentifier, TriggerName
+from flyteidl2.common.run_pb2 import RelationType
+from flyteidl2.core.types_pb2 import SimpleType
+from flyteidl2.task.common_pb2 import Inputs
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskIdentifier, TaskTrigger
 from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 
 from wingbeat.cli.tables import zoned_time
+from wingbeat.control.data.inputs import KICKOFF_KEY
 from wingbeat.control.deployments import time_results, triggers
 from wingbeat.control.deployments.backfills import BackfillRequest
 from wingbeat.control.rpc.errors import ControlError
 from wingbeat.control.rpc.identity import process_user
+from wingbeat.database import Records
 from wingbeat.database.times import to_micros
-from wingbeat.server.api.query import RunsQuery, ScheduleQuery, TriggersQuery
+from wingbeat.resources import RunId
+from wingbeat.server.api.failures import Failures
+from wingbeat.server.api.overview import overview
+from wingbeat.server.api.query import OverviewQuery, RunsQuery, ScheduleQuery, TriggersQuery
 from wingbeat.server.api.runs import runs
 from wingbeat.server.api.schedule_grid import schedule_grid
 from wingbeat.server.api.triggers import triggers as list_triggers
@@ -159,6 +167,45 @@ async def test_a_rerun_counts_for_its_time_and_a_run_by_hand_for_none(rig, monke
     assert await rig.results("2025-03-3", until="2025-03-31") == ["queued", "succeeded"]
     assert (await rig.times("2025-03-30", until="2025-03-31"))[0].runs[0].run
     assert (await runs(rig.plane.db, RunsQuery(**SCOPE, search="by-hand")))["runs"][0]["scheduled"] is None
+
+
+async def test_a_rerun_counts_only_while_its_input_is_the_scheduled_time(rig):
+    def inputs(day=None):
+        if day is None:
+            return Inputs(context=[{"key": KICKOFF_KEY, "value": "day"}])
+        return Inputs(literals=[{"name": "day", "value": {"scalar": {"primitive": {"datetime": march(day)[0]}}}}])
+
+    async def rerun(name, earlier, day):
+        record = await Records(rig.plane.db).get(RunId("local", *SCOPE.values(), earlier).action("a0"))
+        run_spec = RunSpec.FromString(record.run_spec)
+        run_spec.relation.related_to.name = earlier
+        run_spec.relation.relation_type = RelationType.RELATION_TYPE_RERUN
+        fields = {"task_id": TASK, "run_spec": run_spec, "inputs": inputs(day)}
+        await rig.plane.runs.create_run(CreateRunRequest(run_id=RunIdentifier(**SCOPE, name=name), **fields))
+        await rig.plane.succeeds(name)
+
+    async def runs_of_the_time():
+        (time,) = await rig.times("2025-03-24")
+        return time.result, [each.run for each in time.runs]
+
+    spec = rig.make.task_spec()
+    del spec.task_template.interface.inputs.variables[:]
+    spec.task_template.interface.inputs.variables.add(key="day").value.type.simple = SimpleType.DATETIME
+    trigger = TaskTrigger(name="minutely", spec={"active": True, "inputs": inputs()})
+    trigger.automation_spec.schedule.cron.expression = "0 6 * * *"
+    rig.time = utc("2025-03-23T12:00")
+    await rig.plane.tasks.deploy_task(DeployTaskRequest(task_id=TASK, spec=spec, triggers=[trigger]))
+    failed = await rig.fire("2025-03-24T06:00", rig.plane.fails)
+    await rerun("moved", failed, day=1)
+    await rerun("moved-again", "moved", day=1)
+    assert await runs_of_the_time() == ("failed", [failed])
+    assert (await rig.choose(march(24), dry_run=True, skip_succeeded=True)).counts == {"pending": 1}
+    assert (await overview(rig.plane.db, Failures(), None, None, OverviewQuery(unrecovered=True)))["failures"][
+        "total"
+    ] == 1
+    await rerun("moved-back", "moved-again", day=24)
+    await rerun("untouched", failed, day=None)
+    assert await runs_of_the_time() == ("succeeded", [failed, "moved-back", "untouched"])
 
 
 async def test_past_times_are_those_of_the_schedule_that_was_active_then(rig):

@@ -21,6 +21,7 @@ from wingbeat.database.removals import remove_run
 from wingbeat.logs.seek import scan
 from wingbeat.resources import CacheStatus, ErrorInfo
 from wingbeat.server.api import input_index, server_status
+from wingbeat.server.api.failures import Failures
 from wingbeat.server.api.logs import line_text
 from wingbeat.server.api.overview import overview
 from wingbeat.server.api.query import InputSearchQuery, OverviewQuery
@@ -212,12 +213,13 @@ async def test_the_overview_counts_its_period_and_the_callers_projects(served):
     await missed_ticks(served.db)
     seen = (await served.http.get("/wingbeat/v1/overview")).json()
     assert [each["failed"] for each in seen["history"]] == [0] * 21 + [1, 0, 1]
-    assert [[run["run"] for run in each["newest"]] for each in seen["failures"]] == [["new", "recent"]]
+    assert [[run["run"] for run in each["runs"]] for each in seen["failures"]["groups"]] == [["new", "recent"]]
     assert [(each["name"], each["outcome"], each["ticks"]) for each in seen["schedules"]] == [("daily", "missed", 3)]
     assert seen["projects"] == [{"project": "shop", "runs": 2, "failed": 2, "running": 1, "waiting": 1}]
     with acting_as(Principal("guest", {"other": Role.ADMIN})):
-        hidden = await overview(served.db, None, None, OverviewQuery())
+        hidden = await overview(served.db, Failures(), None, None, OverviewQuery())
     assert hidden.pop("signals") == {"total": 0, "actions": []}
+    assert hidden.pop("failures") == {"groups": [], "total": 0, "token": ""}
     assert not any(each["failed"] for each in hidden.pop("history")) and not any(hidden.values())
 
 
@@ -280,9 +282,9 @@ async def test_a_failure_leaves_the_overview_when_someone_follows_it_up(served):
     await run("retry", P.FAILED, recover, "retried")
     await run("stopped", P.ABORTED, recover, "abandoned")
     for query, listed in ({"unrecovered": "true"}, 3), ({}, 6):
-        found = (await served.http.get("/wingbeat/v1/overview", params=query)).json()
-        assert {each["code"] for each in found["failures"]} >= {"left", "retry", "abandoned"}
-        assert found["grouped"] == len(found["failures"]) == listed
+        found = (await served.http.get("/wingbeat/v1/overview", params=query)).json()["failures"]
+        assert {each["code"] for each in found["groups"]} >= {"left", "retry", "abandoned"}
+        assert found["total"] == len(found["groups"]) == listed
     later = await served.http.get("/wingbeat/v1/shop/development/follow-ups?run=fixed")
     assert later.json() == [{"run": "fix", "phase": "succeeded", "recovers": True}]
 
@@ -300,8 +302,7 @@ async def test_calls_count_children_and_time_only_those_that_ran(served):
         child = await make.action(root.run_id, name, parent="a0", name="shard")
         await make.go(child, phase, took=took, cache_status=CacheStatus(cache), final=True)
     await make.go(root, P.SUCCEEDED, final=True)
-    (task,) = (await served.http.get("/wingbeat/v1/shop/development/calls")).json()
-    assert (task["task"], task["calls"], task["failed"], task["executed"]) == ("env.shard", 5, 1, 2)
-    assert (task["mean_ms"], task["runs"][0]["unfinished"]) == (pytest.approx(3000, abs=25), 1)
+    (task,) = await get(served, "calls", task="env.shard")
+    assert (task["calls"], task["failed"], task["mean_ms"]) == (5, 1, pytest.approx(3000, abs=25))
     (run,) = (await served.http.get("/wingbeat/v1/runs?details=true&hide_builds=true")).json()["runs"]
     assert run["failed_actions"] == 1

@@ -5,8 +5,8 @@ import type { ProjectService } from "flyteidl2/project/project_service_pb";
 import type { SecretService } from "flyteidl2/secret/secret_pb";
 import type { TaskService } from "flyteidl2/task/task_service_pb";
 import type { TriggerService } from "flyteidl2/trigger/trigger_service_pb";
-import type { RunService, WatchGroupsResponseJson } from "flyteidl2/workflow/run_service_pb";
-import { post, request } from "./http";
+import type { RunService } from "flyteidl2/workflow/run_service_pb";
+import { post } from "./http";
 import type { Scope } from "./types";
 
 type Methods = Record<string, { input: DescMessage; output: DescMessage }>;
@@ -39,20 +39,4 @@ export async function allPages<T>(page: (token?: string) => Promise<[T[] | undef
     if (!next) return found;
     token = next;
   }
-}
-
-const ENVELOPE_BYTES = 5;
-
-/** With an end date, this stream has a single message. */
-export async function taskGroups(scope: Scope) {
-  const message = new Blob([JSON.stringify({ projectId: projectId(scope), endDate: "9999-01-01T00:00:00Z" })]);
-  const envelope = new DataView(new ArrayBuffer(ENVELOPE_BYTES));
-  envelope.setUint32(1, message.size);
-  const body = new Blob([envelope, message], { type: "application/connect+json" });
-  const response = await request("/flyteidl2.workflow.RunService/WatchGroups", { method: "POST", body });
-  const bytes = await response.arrayBuffer();
-  const text = new TextDecoder().decode(new Uint8Array(bytes, ENVELOPE_BYTES, new DataView(bytes).getUint32(1)));
-  const first = JSON.parse(text) as WatchGroupsResponseJson & { error?: { message: string } };
-  if (first.error) throw new Error(first.error.message);
-  return first.taskGroups ?? [];
 }

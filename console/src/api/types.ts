@@ -160,6 +160,12 @@ export interface BackfillTime {
   run: string;
 }
 
+/** `run` is the task's last earlier run that succeeded, else its previous run, else its next one, else empty. */
+export interface Baseline {
+  run: string;
+  task: string;
+}
+
 export interface BudgetUse {
   total: Amount;
   used: Amount;
@@ -179,10 +185,9 @@ export interface CacheSource {
   run: string;
 }
 
-/** `mean_ms` covers the `executed` calls: those that have ended, and were neither reused nor cached. */
+/** `mean_ms` covers the calls that have ended, and were neither reused nor cached. `runs` are the newest first. */
 export interface CalledTask {
   calls: number;
-  executed: number;
   failed: number;
   mean_ms: number | null;
   runs: CallsInRun[];
@@ -196,15 +201,15 @@ export interface Calls {
   reason: string;
 }
 
-/** `name` is the task's in the run's timeline. */
+/** `name` is the task's in the run's timeline. It is empty if the task is the run's root. */
 export interface CallsInRun {
   calls: number;
   failed: number;
   last: string;
   mean_ms: number | null;
   name: string;
+  phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
   run: string;
-  unfinished: number;
 }
 
 /** `holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`. `quota` is the part of the budget that the project may use, if that is limited. */
@@ -268,6 +273,7 @@ export interface Difference {
   name: string;
 }
 
+/** `message` is that of the newest member. */
 export interface FailedActions {
   actions: string[];
   code: string;
@@ -284,13 +290,28 @@ export interface FailedLine {
   text: string;
 }
 
+export interface FailedRun {
+  created: string;
+  message: string;
+  run: string;
+}
+
+/** The largest group comes first. `total` counts the runs of all groups. `token` is empty on the last page. */
+export interface FailedRunPage {
+  groups: FailedRuns[];
+  token: string;
+  total: number;
+}
+
+/** `runs` are the newest of `count`, or a page of them if the query names this group's `key`. */
 export interface FailedRuns {
   code: string;
   count: number;
+  domain: string;
   key: string;
-  message: string;
-  newest: RunName[];
-  tasks: string[];
+  project: string;
+  runs: FailedRun[];
+  task: string;
 }
 
 /** `error` is one line. `traceback` has no frames of the SDK, and ends with the error's whole message. `input_texts` are the inputs as the terminal prints them, for a client whose numbers are doubles. */
@@ -487,11 +508,10 @@ export interface Output {
   next: number;
 }
 
-/** `server` is for admins of all projects. A cluster has no `budget`. `signals` are the oldest conditions that wait, whatever the period. `grouped` counts the failed runs that were grouped by error, also in groups that are not listed. */
+/** `server` is for admins of all projects. A cluster has no `budget`. `signals` are the oldest conditions that wait, whatever the period. */
 export interface Overview {
   budget?: BudgetUse;
-  failures: FailedRuns[];
-  grouped: number;
+  failures: FailedRunPage;
   history: RunCounts[];
   projects: ProjectLoad[];
   schedules: LateSchedule[];
@@ -622,6 +642,7 @@ export interface Resources {
   inputs: Record<string, Record<string, string>>;
   "input-search": InputMatches;
   failures: RunFailures;
+  baseline: Baseline;
   samples: UsageHistory;
   compare: Comparison;
   "cache-miss": CacheMiss;
@@ -667,10 +688,8 @@ export interface RunCounts {
   succeeded: number;
 }
 
-/** With `truncated`, only the newest failures were grouped. */
 export interface RunFailures {
   groups: FailedActions[];
-  truncated: boolean;
 }
 
 /** One run. Hashable and ordered, so it can be a key. */
@@ -678,12 +697,6 @@ export interface RunId {
   org: string;
   project: string;
   domain: string;
-  run: string;
-}
-
-export interface RunName {
-  domain: string;
-  project: string;
   run: string;
 }
 

@@ -101,7 +101,7 @@ function Actions({ title, state, total, actions }: Capacity["waiting"] & { title
   const count = (
     <span className="dim">
       {total > actions.length && `The oldest ${actions.length} of `}
-      {plural(total, "action")}
+      {plural(total, "action")} in all domains
     </span>
   );
   return (
@@ -117,6 +117,7 @@ function Actions({ title, state, total, actions }: Capacity["waiting"] & { title
             190,
           ],
           ["Run", (each) => <Link href={pagePath(each, "runs", each.run)}>{each.run}</Link>, 190],
+          ["Domain", ({ domain }) => domain, 120],
           ["Reason", ({ note }) => note],
           ["Age", ({ created }) => <Elapsed start={created} />, 90],
         ]}

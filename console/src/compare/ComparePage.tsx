@@ -1,8 +1,6 @@
 import { Button, Group, Stack, Text, TextInput } from "@mantine/core";
-import { useQuery } from "@tanstack/react-query";
-import { flyte } from "../api/flyte";
-import { LIVE_MS, useResource } from "../api/queries";
-import type { Comparison, Summary } from "../api/types";
+import { LIVE_MS, ONCE, useResource } from "../api/queries";
+import type { Baseline, Comparison, Summary } from "../api/types";
 import { dateTime, visible } from "../lib/format";
 import { pagePath, useNamed, useUrlState } from "../lib/location";
 import { useRuns } from "../runs/useRuns";
@@ -15,28 +13,20 @@ import { Differences } from "./Differences";
 import { TaskDurations } from "./TaskDurations";
 
 export default function ComparePage() {
-  const runId = useNamed();
-  const query = useQuery({
-    queryKey: ["run", runId],
-    queryFn: () => flyte.runs("getRunDetails", { runId }),
-    refetchInterval: false,
-  });
+  const { name } = useNamed();
+  const query = useResource("baseline", { run: name }, ONCE);
   return (
-    <Page title={`Compare ${runId.name}`}>
-      <Loaded query={query}>{({ details }) => <Chooser task={details?.action?.metadata?.task?.id?.name} />}</Loaded>
+    <Page title={`Compare ${name}`}>
+      <Loaded query={query}>{(baseline) => <Chooser {...baseline} />}</Loaded>
     </Page>
   );
 }
 
-/** Suggests the runs of the same task, and starts with the last one that succeeded before this one. */
-function Chooser({ task }: { task?: string }) {
+/** Starts with the server's baseline, and suggests the newest runs of the same task. */
+function Chooser({ task, run: baseline }: Baseline) {
   const { name } = useNamed();
-  const [state, update] = useUrlState();
-  const { data } = useRuns({ task, limit: 100 });
-  const runs = data?.runs ?? [];
-  const others = runs.filter(({ run }) => run !== name);
-  const earlier = runs.slice(runs.findIndex(({ run }) => run === name) + 1);
-  const base = state.base ?? (earlier.find(({ phase }) => phase === "succeeded") ?? earlier[0] ?? others.at(-1))?.run;
+  const [{ base = baseline }, update] = useUrlState();
+  const others = useRuns({ task, limit: 100 }).data?.runs.filter(({ run }) => run !== name) ?? [];
   return (
     <>
       <form action={(form) => update({ base: (form.get("base") as string).trim() }, "push")}>
@@ -52,11 +42,7 @@ function Chooser({ task }: { task?: string }) {
           </Button>
         </Group>
       </form>
-      {base ? (
-        <Compared base={base} />
-      ) : (
-        data && <Empty title="This task has no other run. Enter the name of any run." />
-      )}
+      {base ? <Compared base={base} /> : <Empty title="This task has no other run. Enter the name of any run." />}
     </>
   );
 }

@@ -1,5 +1,4 @@
 /** What waits for a person, each with what they can do about it. */
-import { Group, Stack } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import { Condition } from "../action/Condition";
 import { flyte } from "../api/flyte";
@@ -7,8 +6,7 @@ import { useMayRun } from "../api/session";
 import type { AppView, Overview, Scope, Summary } from "../api/types";
 import { Restart } from "../apps/Restart";
 import { useApps } from "../apps/useApps";
-import { BUILD_TASK } from "../lib/builds";
-import { errorText, visible } from "../lib/format";
+import { visible } from "../lib/format";
 import { actionPath, pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Section } from "../ui/layout";
@@ -16,6 +14,7 @@ import { Link, LinkButton } from "../ui/links";
 import { Empty, Failure, Loaded } from "../ui/states";
 import { appState, Status } from "../ui/Status";
 import { When } from "../ui/When";
+import { FailedRuns } from "./FailedRuns";
 
 const projectOf = ({ project, domain }: Scope) => `${project}/${domain}`;
 
@@ -26,12 +25,12 @@ export function Inbox(overview: Overview) {
     .filter(({ app }) => !project || (app.project === project && app.domain === domain))
     .filter((app) => app.state !== "stopped" && ["failed", "degraded"].includes(appState(app)));
   const { signals, failures, schedules } = overview;
-  const empty = query.data && !(signals.total || failures.length || apps.length || schedules.length);
+  const empty = query.data && !(signals.total || failures.total || apps.length || schedules.length);
   return (
     <>
       {empty && <Empty title="Nothing needs you: no signal waits, and no run, app or schedule is in trouble." />}
       {signals.total > 0 && <Signals {...signals} />}
-      {failures.length > 0 && <FailedRuns {...overview} />}
+      {failures.total > 0 && <FailedRuns {...failures} />}
       {!query.data && <Failure error={query.error} />}
       {apps.length > 0 && <DegradedApps apps={apps} />}
       {schedules.length > 0 && <LateSchedules {...overview} />}
@@ -71,42 +70,6 @@ function Signal(condition: Summary) {
         </Condition>
       )}
     </Loaded>
-  );
-}
-
-function FailedRuns({ failures, grouped }: Overview) {
-  const mayRun = useMayRun();
-  const listed = failures.reduce((sum, { count }) => sum + count, 0);
-  const part = `${listed.toLocaleString()} of ${grouped.toLocaleString()} failed runs`;
-  return (
-    <Section title="Failed, and not recovered" actions={listed < grouped && <span className="dim">{part}</span>}>
-      <DataTable
-        rows={failures}
-        columns={[
-          ["Error", errorText],
-          ["Tasks", ({ tasks }) => tasks.join(", ")],
-          ["Runs", ({ count }) => count.toLocaleString(), 70],
-          [
-            "Newest",
-            ({ newest, tasks }) => (
-              <Stack gap={4}>
-                {newest.map((each, index) => (
-                  <Group key={index} gap="xs" justify="space-between" wrap="nowrap">
-                    <Link href={pagePath(each, "runs", each.run)}>{each.run}</Link>
-                    {mayRun(each.project) && tasks.some((task) => task !== BUILD_TASK) && (
-                      <LinkButton href={`${pagePath(each, "runs", each.run)}?recover=1`} about={each.run}>
-                        Recover
-                      </LinkButton>
-                    )}
-                  </Group>
-                ))}
-              </Stack>
-            ),
-            280,
-          ],
-        ]}
-      />
-    </Section>
   );
 }
 

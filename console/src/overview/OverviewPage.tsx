@@ -8,14 +8,16 @@ import { useScope, useUrlState } from "../lib/location";
 import { PERIODS } from "../runs/RunFilters";
 import { Facts, Page, Section } from "../ui/layout";
 import { Meter } from "../ui/Meter";
+import { usePageToken } from "../ui/Pager";
 import { Loaded, Notice } from "../ui/states";
 import { Inbox } from "./Inbox";
 import { Projects } from "./Projects";
 import { RunHistory } from "./RunHistory";
 
 export default function OverviewPage() {
-  const [{ hours = "24" }, update] = useUrlState();
-  const url = `/wingbeat/v1/overview${queryString({ ...useScope(), hours, unrecovered: "true" })}`;
+  const [{ hours = "24", group }, update] = useUrlState();
+  const token = usePageToken();
+  const url = `/wingbeat/v1/overview${queryString({ ...useScope(), hours, unrecovered: "true", group, token })}`;
   const query = useQuery({
     queryKey: [url],
     queryFn: ({ signal }) => get<Overview>(url, signal),
@@ -27,7 +29,7 @@ export default function OverviewPage() {
       aria-label="Period"
       data={PERIODS.filter(({ value }) => value)}
       value={hours}
-      onChange={({ target }) => update({ hours: target.value })}
+      onChange={({ target }) => update({ hours: target.value, from: "" })}
     />
   );
   return (

@@ -19,7 +19,7 @@ export function useFailures(enabled: boolean, live: boolean) {
   );
 }
 
-export function Failures({ groups, truncated }: RunFailures) {
+export function Failures({ groups }: RunFailures) {
   const [, update] = useUrlState();
   return (
     <Stack gap="xs">
@@ -41,7 +41,6 @@ export function Failures({ groups, truncated }: RunFailures) {
           </Button>
         </Group>
       ))}
-      {truncated && <Text c="dimmed">This run has more failures. Only the newest are grouped.</Text>}
     </Stack>
   );
 }

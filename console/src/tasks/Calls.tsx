@@ -14,9 +14,10 @@ export const callsPath = (scope: Scope, { run, name }: CallsInRun) =>
 /** The recent runs in which other tasks called this one. */
 export function Calls({ task }: { task: string }) {
   const scope = useScope();
-  const runs = useResource("calls", { task }, { refetchInterval: 10_000 }).data?.[0]?.runs;
+  const { data } = useResource("calls", { task }, { refetchInterval: 10_000 });
+  const runs = data?.[0]?.runs.filter(({ name }) => name) ?? [];
   return (
-    runs && (
+    runs.length > 0 && (
       <Section title="Calls from other tasks">
         <DataTable
           rows={runs}

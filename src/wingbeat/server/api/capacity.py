@@ -1,4 +1,4 @@
-"""The resource budget, who holds it, the queues, and a project's actions that run or wait."""
+"""The resource budget, who holds it, the queues, and a project's actions that run or wait in any domain."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from wingbeat.auth import Role, caller
 from wingbeat.database import Connection, Database, rows
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.records import SUSPENDED
-from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_DOMAIN, LABEL_PROJECT
+from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_PROJECT
 from wingbeat.scheduling.budget import Amount, Budget
 from wingbeat.scheduling.claim import Serves
 from wingbeat.scheduling.queues import ANY_KEY, NO_QUEUE, configured_name
@@ -31,9 +31,12 @@ STATES = {
     "suspended": f"phase = {ActionPhase.RUNNING:d} AND {_IS_SUSPENDED}",
 }
 """The SQL conditions for unfinished actions."""
-_SCOPE = "org = ? AND project = ? AND domain = ?"
+_PROJECT = "org = ? AND project = ?"
 LIVE = f"phase IN ({', '.join(str(int(phase)) for phase in ActionPhase if not phase.terminal)})"
-_OF_LIVE_RUNS = f"{_SCOPE} AND run IN (SELECT run FROM actions WHERE {_SCOPE} AND parent = '' AND {LIVE})"
+_OF_LIVE_RUNS = (
+    "(org, project, domain, run) IN "
+    f"(SELECT org, project, domain, run FROM actions WHERE {_PROJECT} AND parent = '' AND {LIVE})"
+)
 
 
 class ActionList(TypedDict):
@@ -142,16 +145,15 @@ def _holders(budget: Budget) -> list[Holder]:
 
 def _actions(c: Connection, query: ListQuery, state: str) -> ActionList:
     source = f"actions WHERE {_OF_LIVE_RUNS} AND {STATES[state]}"
-    oldest = c.query(
-        f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT ?", (*query.scope * 2, query.limit)
-    )
-    total = c.query(f"SELECT COUNT(*) FROM {source}", query.scope * 2)[0][0]
+    project = query.scope[:2]
+    oldest = c.query(f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT ?", (*project, query.limit))
+    total = c.query(f"SELECT COUNT(*) FROM {source}", project)[0][0]
     return {"total": total, "actions": [summary(rows.to_record(row)) for row in oldest]}
 
 
 async def _members(store: Store, query: ListQuery, queues: Collection[str]) -> Counter[str]:
     """Unfinished actions by queue, with all its keys. Only their TaskActions name it."""
-    labels = ((LABEL_PROJECT, query.project), (LABEL_DOMAIN, query.domain))
+    labels = ((LABEL_PROJECT, query.project),)
     members: Counter[str] = Counter()
     async for page in pages(store, msgspec.structs.replace(store.work, labels=labels)):
         named = (each.metadata.annotations.get(ANNOTATION_QUEUE, "") for each in page if not each.terminal)

@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 
 from wingbeat.database import Connection, Database, Records
+from wingbeat.database.paging import Page, SortKey
 from wingbeat.database.times import to_micros
 from wingbeat.resources import ROOT_ACTION, RunId
 from wingbeat.server.api import words
 from wingbeat.server.api.query import ActionQuery
 
-SEARCHED_RUNS = 5000
-"""That no schedule started."""
 MAX_SHOWN = 20
+_RUNS_PER_READ = 1000
 _RELATIONS = (RelationType.RELATION_TYPE_RECOVER, RelationType.RELATION_TYPE_RERUN)
 
 
@@ -29,28 +29,45 @@ class FollowUp(TypedDict):
     recovers: bool
 
 
-def follow_ups(
-    c: Connection, condition: str, params: Sequence[Any], *, newest: bool
-) -> Iterator[tuple[RunId, FollowUp]]:
-    """Among the `newest` or oldest runs that meet the SQL condition, each with the run that it follows."""
-    for org, project, domain, run, phase, spec in c.query(
-        f"SELECT org, project, domain, run, phase, run_spec FROM actions WHERE {condition} AND parent = '' "
-        f"AND source <> {RunSource.RUN_SOURCE_SCHEDULE_TRIGGER} "
-        f"ORDER BY created_at {'DESC' if newest else 'ASC'} LIMIT {SEARCHED_RUNS}",
-        params,
-    ):
-        relation = RunSpec.FromString(bytes(spec)).relation
-        if relation.relation_type in _RELATIONS:
-            named, recovers = relation.related_to, relation.relation_type == RelationType.RELATION_TYPE_RECOVER
-            earlier = RunId(org, named.project or project, named.domain or domain, named.name)
-            if (earlier.project, earlier.domain) == (project, domain):
-                yield earlier, FollowUp(run=run, phase=words.phase_class(phase), recovers=recovers)
+class LaterRun(NamedTuple):
+    run: str
+    phase: words.Phase
+    spec: RunSpec
+    follows: RunId
+
+
+def later_runs(c: Connection, condition: str, params: Sequence[Any], *, since: int) -> Iterator[LaterRun]:
+    """The recoveries and reruns that meet the SQL condition and were created `since` a time, the oldest first."""
+    where = (
+        f"{condition} AND parent = '' AND created_at >= {since} AND source <> {RunSource.RUN_SOURCE_SCHEDULE_TRIGGER}"
+    )
+    keys = [SortKey("created_at", int), SortKey("run"), SortKey("domain"), SortKey("project")]
+    token = ""
+    while True:
+        page = Page(keys, _RUNS_PER_READ, token)
+        found, token = page.read(c, "org, project, domain, run, phase, run_spec", "actions", where, params)
+        for org, project, domain, run, phase, stored in found:
+            spec = RunSpec.FromString(bytes(stored))
+            if spec.relation.relation_type in _RELATIONS:
+                named = spec.relation.related_to
+                if (named.project or project, named.domain or domain) == (project, domain):
+                    yield LaterRun(run, words.phase_class(phase), spec, RunId(org, project, domain, named.name))
+        if not token:
+            return
 
 
 async def follow_ups_of(db: Database, query: ActionQuery) -> list[FollowUp]:
     """The newest last."""
     run = query.action_id.run_id
     root = await Records(db).get(run.action(ROOT_ACTION))
-    later = f"org = ? AND project = ? AND domain = ? AND created_at >= {to_micros(root.created_at)}"
-    found = await db.read(lambda c: list(follow_ups(c, later, query.scope, newest=False)))
-    return [follow_up for earlier, follow_up in found if earlier == run][-MAX_SHOWN:]
+
+    def read(c: Connection) -> list[FollowUp]:
+        later = later_runs(c, "org = ? AND project = ? AND domain = ?", query.scope, since=to_micros(root.created_at))
+        return [_follow_up(each) for each in later if each.follows == run][-MAX_SHOWN:]
+
+    return await db.read(read)
+
+
+def _follow_up(later: LaterRun) -> FollowUp:
+    recovers = later.spec.relation.relation_type == RelationType.RELATION_TYPE_RECOVER
+    return FollowUp(run=later.run, phase=later.phase, recovers=recovers)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+from collections.abc import AsyncGenerator
 from itertools import islice
 from typing import Any, NotRequired
 
@@ -34,7 +35,8 @@ from wingbeat.server.api.stored_values import Loader, Unreadable, load_inputs, l
 from wingbeat.server.api.story import History, build_story
 from wingbeat.storage import Storage, StorageUnavailable
 
-SEARCHED_CHILDREN = 100
+CHILDREN_PER_READ = 100
+MAX_CHILDREN_PER_READ = 5000
 MAX_ERROR = 8000
 """Characters."""
 MAX_ARGUMENT = 500
@@ -101,15 +103,23 @@ async def outcome(records: Records, storage: Storage, masks: RunMasks, query: Ac
 async def _causes(records: Records, record: ActionRecord) -> list[ActionRecord]:
     """Follows an error down through the parents that only passed it on. A failure that a parent caught is left out,
     unless the parent's own error may be its consequence."""
-    while children := await _failed_children(records, record):
-        source = next((child for child in children if _passed_on(child, record)), None)
+    while True:
+        first = source = None
+        async with contextlib.aclosing(_failed_children(records, record)) as children:
+            async for child in children:
+                first = first or child
+                if _passed_on(child, record):
+                    source = child
+                    break
+        if first is None:
+            return [record]
         if source is None:
-            return [(await _causes(records, children[0]))[0], record]
+            return [(await _causes(records, first))[0], record]
         record = with_frames(source, record)
-    return [record]
 
 
-async def _failed_children(records: Records, parent: ActionRecord) -> list[ActionRecord]:
+async def _failed_children(records: Records, parent: ActionRecord) -> AsyncGenerator[ActionRecord, None]:
+    """In the order in which they ended."""
     id, failed = parent.id, Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, _FAILED)))
     query = RecordQuery(
         org=id.org,
@@ -119,9 +129,13 @@ async def _failed_children(records: Records, parent: ActionRecord) -> list[Actio
         parent=id.action,
         filters=(failed,),
         order_by=(Order("ended_at", False),),
-        limit=SEARCHED_CHILDREN,
+        limit=CHILDREN_PER_READ,
     )
-    return await records.list(query)
+    while children := await records.list(query):
+        for child in children:
+            yield child
+        # Each read sorts them all, so the reads grow.
+        query = replace(query, offset=query.offset + query.limit, limit=min(2 * query.limit, MAX_CHILDREN_PER_READ))
 
 
 def with_frames(record: ActionRecord, parent: ActionRecord) -> ActionRecord:

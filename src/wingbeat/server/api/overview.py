@@ -12,26 +12,14 @@ from wingbeat.database.times import from_micros
 from wingbeat.resources import DEFAULT_ORG, ActionPhase
 from wingbeat.scheduling.budget import Budget
 from wingbeat.server.api.capacity import LIVE, STATES, ActionList, BudgetUse
-from wingbeat.server.api.failures import FAILED, ErrorGroup, by_error, newest_failures
-from wingbeat.server.api.follow_ups import follow_ups
+from wingbeat.server.api.failed_runs import FailedRunPage, failed_runs
+from wingbeat.server.api.failures import FAILED, Failures
 from wingbeat.server.api.query import OverviewQuery
 from wingbeat.server.api.runs import summary
 from wingbeat.server.api.server_status import ServerMonitor, ServerStatus
 
 INTERVALS = 24
-MAX_FAILED_RUNS = 1000
-MAX_ROWS = 20
-EXAMPLES = 3
-
-
-class RunName(TypedDict):
-    project: str
-    domain: str
-    run: str
-
-
-class FailedRuns(ErrorGroup):
-    newest: list[RunName]
+MAX_SIGNALS = 20
 
 
 class RunCounts(TypedDict):
@@ -66,13 +54,11 @@ class ProjectLoad(TypedDict):
 class Overview(TypedDict):
     """`server` is for admins of all projects. A cluster has no `budget`.
 
-    `signals` are the oldest conditions that wait, whatever the period. `grouped` counts the failed runs that were
-    grouped by error, also in groups that are not listed."""
+    `signals` are the oldest conditions that wait, whatever the period."""
 
     signals: ActionList
-    grouped: int
     history: list[RunCounts]
-    failures: list[FailedRuns]
+    failures: FailedRunPage
     schedules: list[LateSchedule]
     projects: list[ProjectLoad]
     budget: NotRequired[BudgetUse]
@@ -98,19 +84,17 @@ class _Selection(NamedTuple):
 
 
 async def overview(
-    db: Database, budget: Budget | None, monitor: ServerMonitor | None, query: OverviewQuery
+    db: Database, failures: Failures, budget: Budget | None, monitor: ServerMonitor | None, query: OverviewQuery
 ) -> Overview:
     visible = RecordQuery(org=DEFAULT_ORG, project=query.project, domain=query.domain, projects=caller().projects)
     period = query.hours * 3600 * 10**6
     chosen = _Selection(*queries.where(visible), now_micros() - period, period // INTERVALS)
 
     def read(c: Connection) -> Overview:
-        failures = _failures(c, chosen, unrecovered=query.unrecovered)
         return Overview(
             signals=_signals(c, chosen),
-            grouped=sum(group["count"] for group in failures),
             history=_history(c, chosen),
-            failures=failures[:MAX_ROWS],
+            failures=failed_runs(c, failures, chosen.runs, chosen.params, query),
             schedules=_schedules(c, chosen),
             projects=_projects(c, chosen),
         )
@@ -140,30 +124,18 @@ def _history(c: Connection, chosen: _Selection) -> list[RunCounts]:
 
 def _signals(c: Connection, chosen: _Selection) -> ActionList:
     source = f"actions WHERE {chosen.in_live_runs} AND {STATES['paused']}"
-    oldest = c.query(f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT {MAX_ROWS}", chosen.params)
-    total = c.query(f"SELECT COUNT(*) FROM {source}", chosen.params)[0][0] if len(oldest) == MAX_ROWS else len(oldest)
+    oldest = c.query(f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT {MAX_SIGNALS}", chosen.params)
+    total = len(oldest)
+    if total == MAX_SIGNALS:
+        total = c.query(f"SELECT COUNT(*) FROM {source}", chosen.params)[0][0]
     return {"total": total, "actions": [summary(rows.to_record(row)) for row in oldest]}
-
-
-def _failures(c: Connection, chosen: _Selection, *, unrecovered: bool) -> list[FailedRuns]:
-    """A recovery that has failed too takes the place of the run that it recovers."""
-    failures = list(newest_failures(c, chosen.runs, chosen.params, MAX_FAILED_RUNS))
-    if unrecovered and failures:
-        later = follow_ups(c, chosen.runs, chosen.params, newest=True)
-        handled = {earlier for earlier, follow_up in later if follow_up["phase"] != "aborted"}
-        failures = [each for each in failures if each.id.run_id not in handled]
-    found: list[FailedRuns] = []
-    for group, members in by_error(failures):
-        ids = [each.id for each in members[:EXAMPLES]]
-        found.append({**group, "newest": [RunName(project=id.project, domain=id.domain, run=id.run) for id in ids]})
-    return found
 
 
 def _schedules(c: Connection, chosen: _Selection) -> list[LateSchedule]:
     found = c.query(
         "SELECT project, domain, task_name, name, outcome, SUM(ticks), MAX(due_at) FROM trigger_ticks "
         f"JOIN triggers USING (org, project, domain, task_name, name) WHERE {chosen.scope} AND deleted = 0 "
-        f"AND due_at >= {chosen.since} GROUP BY 1, 2, 3, 4, 5 ORDER BY 7 DESC LIMIT {MAX_ROWS}",
+        f"AND due_at >= {chosen.since} GROUP BY 1, 2, 3, 4, 5 ORDER BY 7 DESC",
         chosen.params,
     )
     return [

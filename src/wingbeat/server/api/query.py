@@ -109,10 +109,14 @@ class CodeQuery(ActionQuery, frozen=True):
 
 
 class OverviewQuery(ProjectQuery, frozen=True):
-    """With `unrecovered`, the groups of failures leave out runs that someone has recovered or rerun."""
+    """With `unrecovered`, the groups of failures leave out runs that someone has recovered or rerun.
+
+    `token` is that of the previous page of groups or, with the key of a `group`, of its runs."""
 
     hours: Annotated[int, msgspec.Meta(ge=1, le=720)] = 24
     unrecovered: bool = False
+    group: str = ""
+    token: str = ""
 
 
 class AttemptQuery(ActionQuery, frozen=True):

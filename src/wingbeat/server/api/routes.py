@@ -45,13 +45,14 @@ from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.api import action, apps, artifacts, files, forms, input_index, logs, runs, signals, site
 from wingbeat.server.api import query as q
 from wingbeat.server.api.apps import AppRequest
+from wingbeat.server.api.baseline import Baseline, baseline
 from wingbeat.server.api.cache_miss import CacheMiss, explain_miss
 from wingbeat.server.api.capacity import Capacity, capacity
 from wingbeat.server.api.child_limit import child_limit
 from wingbeat.server.api.code import CodeView, CodeViewer
 from wingbeat.server.api.compare import Comparison, compare
 from wingbeat.server.api.debugger import Debugger
-from wingbeat.server.api.failures import RunFailures, run_failures
+from wingbeat.server.api.failures import Failures, RunFailures, run_failures
 from wingbeat.server.api.follow_ups import FollowUp, follow_ups_of
 from wingbeat.server.api.input_index import InputMatches, Summaries
 from wingbeat.server.api.jobs import Job, JobList, job_list
@@ -68,7 +69,7 @@ from wingbeat.server.api.server_status import ServerMonitor
 from wingbeat.server.api.site import Pages
 from wingbeat.server.api.story import Holds, Story
 from wingbeat.server.api.suspension import suspension_blocker
-from wingbeat.server.api.task_calls import CalledTask, RunTotals, called_tasks
+from wingbeat.server.api.task_calls import CalledTask, RecentCalls
 from wingbeat.server.api.timeline import ActionPage, actions
 from wingbeat.server.api.triggers import (
     OverlapRequest,
@@ -145,12 +146,16 @@ class Console:
         return CodeViewer(self.records, self.unmasked_storage, self.masks, self.files.authorized)
 
     @cached_property
-    def totals(self) -> RunTotals:
-        return RunTotals(self.db)
+    def recent_calls(self) -> RecentCalls:
+        return RecentCalls(self.db)
+
+    @cached_property
+    def failures(self) -> Failures:
+        return Failures()
 
     @cached_property
     def run_details(self) -> RunDetails:
-        return RunDetails(self.records, self.storage, self.totals)
+        return RunDetails(self.db, self.records, self.storage)
 
     async def run_list(self, query: q.RunsQuery) -> runs.RunPage:
         page = await runs.runs(self.db, query)
@@ -207,7 +212,7 @@ class Console:
         return await self.db.read(lambda c: schedule_grid(c, query, now()))
 
     async def overview(self, query: q.OverviewQuery) -> Overview:
-        return await overview(self.db, self.budget, self.server, query)
+        return await overview(self.db, self.failures, self.budget, self.server, query)
 
     async def inputs(self, query: q.InputsQuery) -> Summaries:
         return await input_index.summaries(self.db, self.unmasked_storage, self.masks, query)
@@ -265,7 +270,8 @@ V1.json(GET, f"{IN}/app-log", viewer(), q.AppQuery, list[apps.AppLogLine], lambd
 V1.json(GET, f"{IN}/capacity", viewer(), q.ListQuery, Capacity, Console.capacity)
 V1.json(GET, f"{IN}/inputs", viewer(), q.InputsQuery, Summaries, Console.inputs)
 V1.json(GET, f"{IN}/input-search", viewer(), q.InputSearchQuery, InputMatches, Console.input_search)
-V1.json(GET, f"{IN}/failures", viewer(), q.ActionQuery, RunFailures, lambda c, r: run_failures(c.db, r))
+V1.json(GET, f"{IN}/failures", viewer(), q.ActionQuery, RunFailures, lambda c, r: run_failures(c.db, c.failures, r))
+V1.json(GET, f"{IN}/baseline", viewer(), q.ActionQuery, Baseline, lambda c, r: baseline(c.db, r))
 V1.json(GET, f"{IN}/samples", viewer(), q.AttemptQuery, UsageHistory, lambda c, r: usage_history(c.db, r))
 V1.json(GET, f"{IN}/compare", viewer(), q.CompareQuery, Comparison, lambda c, r: compare(c.db, c.storage, r))
 V1.json(GET, f"{IN}/cache-miss", viewer(), q.ActionQuery, CacheMiss, Console.cache_miss)
@@ -273,7 +279,7 @@ V1.json(GET, f"{IN}/recovery", viewer(), q.ActionQuery, RecoveryReport, lambda c
 V1.json(GET, f"{IN}/used-files", runner(), q.ActionQuery, UsedFiles, Console.used_files)
 V1.json(GET, f"{IN}/code", viewer(), q.CodeQuery, CodeView, lambda c, r: c.code_viewer.view(r))
 V1.json(GET, f"{IN}/follow-ups", viewer(), q.ActionQuery, list[FollowUp], lambda c, r: follow_ups_of(c.db, r))
-V1.json(GET, f"{IN}/calls", viewer(), q.TriggersQuery, list[CalledTask], lambda c, r: called_tasks(c.db, c.totals, r))
+V1.json(GET, f"{IN}/calls", viewer(), q.TriggersQuery, list[CalledTask], lambda c, r: c.recent_calls.tasks(r))
 V1.fallback(GET, IN + "/{resource}", viewer())
 V1.fallback(GET, "/{path}", None)
 
