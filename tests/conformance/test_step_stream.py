@@ -46,3 +46,4 @@ def test_a_restart_repeats_no_child_and_changes_no_random_number(start_server, t
     (tmp_path / "go").touch()
     assert server.finish(run)["outputs"] == expected
     assert sorted(map(int, stamps.read_text().split())) == list(range(30))
+    assert "Traceback" not in server.log()

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import cached_property
 from typing import Any
 
@@ -75,7 +75,8 @@ class StepService:
                 await send({"type": "http.response.start", "status": 200, "headers": [(b"connection", b"close")]})
                 stream = _Stream(enqueue, send)
                 await stream.tell(update)
-                await stream.serve(messages, updates)
+                with suppress(asyncio.CancelledError):  # A server that stops ends its streams this way.
+                    await stream.serve(messages, updates)
         await send({"type": "http.response.body", "body": b""})
 
 
