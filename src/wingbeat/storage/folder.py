@@ -137,6 +137,10 @@ class FolderStorage:
 
     def open_object(self, uri: str) -> BinaryIO:
         """For reading. Raises ObjectMissing, OutsideStorage."""
+        if relative := self.relative(uri):  # Opening follows no link, so only a path that fails needs resolving.
+            *folders, name = relative.split("/")
+            with suppress(OSError), open_folder(self._real, folders) as folder:
+                return open_file(folder, name)
         path = self._object(uri)
         with _missing(uri), self.open_folder(path.parent) as folder:
             return open_file(folder, path.name)
