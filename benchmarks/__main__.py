@@ -37,6 +37,7 @@ PROGRAMS = (
     "libraries",
     "soak",
     "console",
+    "results_table",
     "journey",
     "terminal",
     "edits",

@@ -50,6 +50,7 @@ class Subjects:
 
     actions: list[tuple[str, str]]
     files: list[str]
+    tasks: tuple[str, ...] = ()
 
 
 def rpcs(subjects: Subjects) -> set[Request]:
@@ -124,6 +125,7 @@ def routes(document: dict[str, Any], subjects: Subjects) -> set[Request]:
             "logs": [f"{action}:1:0"],
             "uri": subjects.files,
             "details": ["true"],
+            "task": ["", *subjects.tasks],
         }
         for path, operations in document["paths"].items():
             if "post" in operations:

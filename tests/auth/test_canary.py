@@ -26,6 +26,7 @@ PIECES = (b"Kv9.c", b"can.ary", b"y.Zq7", b"Kv9.can".hex().encode(), *IN_BASE64)
 """Any form of the password has one of them, also a shortened one. They do not occur in random names."""
 BOTH = (*PIECES, QUESTION.encode())
 IN, RUNS = "/wingbeat/v1/default/development", ("first", "cached")
+TASKS = ("plain.dsn", "plain.describe")
 pytestmark = pytest.mark.timeout(900)
 
 
@@ -77,7 +78,7 @@ class Scene:
 
     def subjects(self, *runs: str) -> sweep.Subjects:
         files = [str(path) for path in (self.team.data / "storage").rglob("*") if path.is_file()]
-        return sweep.Subjects([(run, each["id"]) for run in runs for each in self.actions(run)], files)
+        return sweep.Subjects([(run, each["id"]) for run in runs for each in self.actions(run)], files, TASKS)
 
     def start(self, run: str, *hook: str) -> None:
         config = self.team.data / "flyte.yaml"
@@ -141,7 +142,7 @@ def test_the_viewer_has_read_the_places_where_it_was(viewed):
     masked = {request.name.rpartition("/")[2] for request, body in viewed.items() if b"app:***@db" in body}
     rpcs = {"GetActionData", "GetActionDetails", "WatchActionDetails", "TailLogs", "LiteralsToLaunchFormJson"}
     routes = {"runs", "overview", "failures", "log", "logs.txt", "inputs", "values", "file", "report", "outcome"}
-    assert rpcs | routes <= masked
+    assert rpcs | routes | {"results"} <= masked
     assert any(b"Use ***?" in body for body in viewed.values())
 
 

@@ -31,6 +31,7 @@ SHOWS_USERS_TEXT = {
     "debug": [("hostile", "marker"), ("{codes}", "")],
     "why": [("hostile", "marker"), ("hostile -o json", "marker"), ("{codes}", "")],
     "runs": [("", "ValueError"), ("-o json", "marker")],
+    "results": [("main", "hostile"), ("main -o json", "hostile"), ("main -o csv", "hostile"), ("{codes}", "")],
     "pause": [("--queue q --reason {line}", ""), ("--queue {line}", ""), ("--list", ""), ("--list -o json", "")],
     "status": [("", "ready"), ("-o json", "pauses")],
     "resume": [("--queue q", ""), ("--queue {line} -o json", "")],

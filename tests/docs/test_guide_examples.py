@@ -25,6 +25,7 @@ GUIDES = {
     "tasks/projects.md": "## What a run gets",
     "tasks/resources.md": "## Running out of memory",
     "tasks/restarts.md": "## Continue after a mismatch",
+    "tasks/results.md": "## Sort and filter",
     "tasks/retries.md": "## Retry with backoff",
     "tasks/reusable.md": "## Size the pool",
     "tasks/running.md": "## What you see",

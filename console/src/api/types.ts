@@ -651,6 +651,7 @@ export interface Resources {
   code: CodeView;
   "follow-ups": FollowUp[];
   calls: CalledTask[];
+  results: ResultPage;
 }
 
 /** A replica that ended without being asked to. */
@@ -659,6 +660,37 @@ export interface Restart {
   replica: string;
   cause: string;
   message: string;
+}
+
+/** `text` is exact. `number` is for plots: seconds for a time or a duration, and null if it is not finite. */
+export interface ResultCell {
+  kind: "boolean" | "duration" | "none" | "number" | "text" | "time";
+  number: number | null;
+  text: string;
+}
+
+/** `key` starts with `input.` or `output.`, or names a fact about the call. A column is `constant` if all calls of the task that have it agree, and no call of this page lacks it, except the outputs of one that failed. */
+export interface ResultColumn {
+  constant: boolean;
+  key: string;
+}
+
+/** `columns` are those of these rows, less `more_columns`. `sort` is the key of the sorted column, and `token` requests the next page. The table still lacks `unread` calls; each request adds some of them. */
+export interface ResultPage {
+  columns: ResultColumn[];
+  more_columns: number;
+  rows: ResultRow[];
+  sort: string;
+  task: string;
+  token: string;
+  unread: number;
+}
+
+/** `cells` has an item for each column, which is null if the call has no such value. */
+export interface ResultRow {
+  action: string;
+  cells: (ResultCell | null)[];
+  run: string;
 }
 
 export interface Revision {

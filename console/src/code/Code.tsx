@@ -57,13 +57,13 @@ export default function Code({ tree }: { tree: Tree }) {
   );
 }
 
-function summary({ earlier, files, other_changes: others }: CodeView): string {
+export function summary({ earlier, files, other_changes: others }: CodeView): string {
   const count = files.filter(({ change }) => change).length;
   const sources = count ? `${plural(count, "source file")} changed` : "No source file changed";
   return `${sources} since run ${earlier}.${others.length ? ` Changed, and not shown: ${others.join(", ")}.` : ""}`;
 }
 
-function Listing({ file, lines, failure, folded }: CodeView & { folded: boolean }) {
+export function Listing({ file, lines, failure, folded }: CodeView & { folded: boolean }) {
   const failed = failure?.file === file ? failure.number : 0;
   const isFailed = ([change, number]: CodeView["lines"][number]) => change !== "removed" && number === failed;
   const matters = lines.map((line) => !!line[0] || isFailed(line));

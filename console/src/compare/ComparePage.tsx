@@ -2,22 +2,24 @@ import { Button, Group, Stack, Text, TextInput } from "@mantine/core";
 import { LIVE_MS, ONCE, useResource } from "../api/queries";
 import type { Baseline, Comparison, Summary } from "../api/types";
 import { dateTime, visible } from "../lib/format";
-import { pagePath, useNamed, useUrlState } from "../lib/location";
+import { actionPath, useNamed, useUrlState } from "../lib/location";
 import { useRuns } from "../runs/useRuns";
 import { Elapsed } from "../ui/Elapsed";
 import { Facts, Page, Section } from "../ui/layout";
 import { Link } from "../ui/links";
 import { Empty, Loaded } from "../ui/states";
 import { Status } from "../ui/Status";
+import { CodeChanges } from "./CodeChanges";
 import { Differences } from "./Differences";
 import { TaskDurations } from "./TaskDurations";
 
 export default function ComparePage() {
   const { name } = useNamed();
-  const query = useResource("baseline", { run: name }, ONCE);
+  const [{ action, base = "" }] = useUrlState();
+  const query = useResource("baseline", { run: name }, { ...ONCE, enabled: !action });
   return (
     <Page title={`Compare ${name}`}>
-      <Loaded query={query}>{(baseline) => <Chooser {...baseline} />}</Loaded>
+      {action ? <Compared base={base} /> : <Loaded query={query}>{(baseline) => <Chooser {...baseline} />}</Loaded>}
     </Page>
   );
 }
@@ -48,16 +50,18 @@ function Chooser({ task, run: baseline }: Baseline) {
 }
 
 function Compared({ base }: { base: string }) {
+  const [{ action, base_action }] = useUrlState();
   const query = useResource(
     "compare",
-    { run: useNamed().name, base },
+    { run: useNamed().name, action, base, base_action },
     { refetchInterval: ({ state: { data } }) => !(data?.before.ended && data.after.ended) && 5 * LIVE_MS },
   );
   return <Loaded query={query}>{(comparison) => <Sections {...comparison} />}</Loaded>;
 }
 
 function Sections({ before, after, code, inputs, outputs, tasks }: Comparison) {
-  const names = { before: before.run, after: after.run };
+  const nameOf = ({ run, action }: Summary) => (before.run === after.run ? `${run}/${action}` : run);
+  const names = { before: nameOf(before), after: nameOf(after) };
   const ofTasks = tasks.flatMap((task) =>
     task.changes.map((each) => ({ ...each, name: `${each.name} of ${task.name}` })),
   );
@@ -74,6 +78,7 @@ function Sections({ before, after, code, inputs, outputs, tasks }: Comparison) {
         </Section>
       ))}
       {tasks.length > 0 && <TaskDurations tasks={tasks} {...names} />}
+      <CodeChanges before={before} after={after} />
       <Section title="Code and environment">
         <Differences rows={[...code, ...ofTasks]} {...names} />
       </Section>
@@ -85,7 +90,7 @@ function RunCard(run: Summary) {
   return (
     <Stack className="card padded" gap="xs">
       <Group gap="xs">
-        <Link href={pagePath(run, "runs", run.run)}>{run.run}</Link>
+        <Link href={actionPath(run, run.run, run.action)}>{run.run}</Link>
         <Status state={run.phase} />
       </Group>
       <Facts facts={{ Created: dateTime(run.created), Duration: <Elapsed start={run.created} end={run.ended} /> }} />

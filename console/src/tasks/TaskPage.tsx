@@ -6,6 +6,7 @@ import { useResource } from "../api/queries";
 import { useMayRun } from "../api/session";
 import { dateTime } from "../lib/format";
 import { useNamed, useUrlState } from "../lib/location";
+import { Results } from "../results/Results";
 import { RunList } from "../runs/RunList";
 import { TriggerTable } from "../triggers/TriggerTable";
 import { Dialog } from "../ui/Dialog";
@@ -73,6 +74,7 @@ export default function TaskPage() {
         }}
       />
       {spec && <Interface spec={spec} />}
+      <Results task={name} />
       <DurationChart task={name} version={version} />
       {triggers.length > 0 && (
         <Section title="Triggers">

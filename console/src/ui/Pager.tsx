@@ -9,12 +9,12 @@ export const usePageToken = () => useUrlState()[0].from ?? "";
 /** For each token that was followed, the token of the page before. The server pages only forward. */
 const earlier = new Map<string, string>();
 
-export function Pager({ next }: { next?: string }) {
-  const [, update] = useUrlState();
-  const token = usePageToken();
+/** A second list on a page keeps its token in another `param`, and leaves the page where it is scrolled to. */
+export function Pager({ next, param = "from" }: { next?: string; param?: string }) {
+  const [{ [param]: token = "" }, update] = useUrlState();
   function show(from?: string) {
-    update({ from }, "push");
-    scrollTo(0, 0);
+    update({ [param]: from }, "push");
+    if (param === "from") scrollTo(0, 0);
   }
   const forward = () => {
     if (next && next !== token) earlier.set(next, token);

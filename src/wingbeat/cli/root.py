@@ -25,6 +25,7 @@ _SECTIONS = {
         "dev": "After each save, rerun the affected steps or redeploy an app.",
         "watch": "Follow a run, with the output of all its tasks.",
         "runs": "List runs.",
+        "results": "Compare a task's calls by their inputs and outputs.",
         "why": "Explain why a run failed, or what it is waiting for.",
         "debug": "Open pdb at the line where a run failed.",
         "pause": "Stop starting the actions of a run, a queue or the server.",

@@ -28,6 +28,7 @@ from wingbeat.database.projection import (
 )
 from wingbeat.database.protocol import Connection, Database
 from wingbeat.database.queries import Order, RecordQuery
+from wingbeat.database.results import remove_results
 from wingbeat.database.times import to_micros
 from wingbeat.resources import (
     TERMINAL_PHASES,
@@ -167,6 +168,7 @@ def describe_record(c: Connection, record: ActionRecord, spec: bytes) -> None:
 
 def remove_record(c: Connection, id: ActionId) -> None:
     """Forget an action, so that a better record can take its place."""
+    remove_results(c, id)
     for table in ("input_summaries", "attempt_samples", "action_labels", "attempts", "actions"):
         c.execute(f"DELETE FROM {table} WHERE {rows.KEY}", key(id))
     c.memo.drop((TOPIC, id))

@@ -10,6 +10,7 @@ import msgspec
 
 from wingbeat.database.protocol import Connection
 from wingbeat.database.records import TOPIC
+from wingbeat.database.results import drop_pending
 from wingbeat.resources import TERMINAL_PHASES, RunId
 
 PAUSES_TOPIC = "pauses"
@@ -58,6 +59,7 @@ def remove_run(c: Connection, run: RunId, folders: Sequence[str], *, records: bo
                 break
     else:
         c.execute(f"DELETE FROM input_summaries WHERE {_RUN}", key)  # They quote the data.
+        drop_pending(c, run)
     if c.execute(f"DELETE FROM pauses WHERE {_RUN}", key):  # It must not hold a later run of this name.
         c.notify(PAUSES_TOPIC, "")
     c.execute(f"DELETE FROM removals WHERE {_RUN}", key)

@@ -96,7 +96,7 @@ class Viewers:
         principal = caller()
         if not project or principal.may(Role.RUNNER, project) or not principal.may(Role.VIEWER, project):
             return NO_MASK
-        return await self._mask_of_project(project)
+        return await self.mask_of_project(project)
 
     async def _mask_of_file(self, uri: str) -> Mask:
         """Runs of any project may use a location that belongs to none, and their runners need it whole."""
@@ -108,9 +108,9 @@ class Viewers:
             return await self._mask(owner)
         if any(role >= Role.RUNNER for role in principal.roles.values()):
             return NO_MASK
-        return await self._mask_of_project(ALL_PROJECTS)
+        return await self.mask_of_project(ALL_PROJECTS)
 
-    async def _mask_of_project(self, project: str) -> Mask:
+    async def mask_of_project(self, project: str) -> Mask:
         if (current := self._current.get(project)) is None:
             try:
                 current = frozenset(await self._read_current(project))

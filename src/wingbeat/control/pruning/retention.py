@@ -32,6 +32,7 @@ from wingbeat.control.rpc.names import missing_run
 from wingbeat.control.settings import DOMAINS
 from wingbeat.database import Connection, Database, pending, remove_run, remove_unused_blobs, removed, run_ends
 from wingbeat.database.removals import has_records, has_root, remove_records
+from wingbeat.database.results import has_results, remove_results
 from wingbeat.engine import finalized
 from wingbeat.resources import RunId, TaskAction
 from wingbeat.sdk.filesystem.walker import printable
@@ -442,6 +443,9 @@ class Retention:
                 self._make_room()
                 await self._db.write(lambda c: remove_records(c, run))
             await self._logs.remove(run)
+        while await self._db.read(lambda c: has_results(c, run)):
+            self._make_room()
+            await self._db.write(lambda c: remove_results(c, run))
         if all([await self._delete(top, failures) for top in tops]):  # Otherwise the next sweep tries again.
             self._make_room()
             await self._db.write(lambda c: removed(c, run))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import copy
 import functools
@@ -12,10 +13,11 @@ from importlib import import_module
 from typing import Any
 
 from ..needs import installed, replace, unmet
-from ..recovery_keys import LABEL_RECOVER_FROM
+from ..recovery_keys import LABEL_COMMIT, LABEL_RECOVER_FROM
 from ..runtime.deferred import after_import
 from ..text.terminal_text import safe
 from . import requirements
+from .git_commit import commit_of
 from .notebooks import is_notebook, remember_code
 
 _RUN = "syncify flyte._run:_Runner.run"
@@ -31,6 +33,7 @@ NEEDS = (
 CREATE_RUN = "async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run"
 _LOCAL_CALL = "async flyte._internal.controllers._local_controller:LocalController.submit"
 _ANNOTATIONS = "attribute flyte._run:_Runner._annotations"
+_LABELS = "attribute flyte._run:_Runner._labels"
 OWN_PLAN = "recovery plan of a command"
 """In `installed()`: the command prints the plan itself."""
 _SEARCHED = "configuration searched"
@@ -90,7 +93,7 @@ def _observed(start: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[A
         if is_recovery and runner._mode == "remote" and OWN_PLAN not in installed() and not unmet((CREATE_RUN,)):
             import_module(".plans", __package__).install(CREATE_RUN)
         if runner._mode == "remote":
-            runner = _with_declarations(runner, task)
+            runner = await _with_commit(_with_declarations(runner, task), task)
         try:
             started = await start(runner, task, *args, **kwargs)
         except Exception as error:
@@ -110,6 +113,14 @@ def _with_declarations(runner: Any, task: Any) -> Any:
         return runner
     runner = copy.copy(runner)  # The user may start other tasks with it.
     runner._annotations = {**(runner._annotations or {}), **declared}
+    return runner
+
+
+async def _with_commit(runner: Any, task: Any) -> Any:
+    if unmet((_LABELS,)) or not (commit := await asyncio.to_thread(commit_of, task)):
+        return runner
+    runner = copy.copy(runner)
+    runner._labels = {LABEL_COMMIT: commit, **(runner._labels or {})}
     return runner
 
 

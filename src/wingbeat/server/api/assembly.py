@@ -101,6 +101,7 @@ def start_console(
         provenances=control.provenances,
         prompts=control.prompts,
     )
+    host.supervisor.start("results table", console.result_index.run, leader_only=True)
     return [
         *routes.PAGES.bind(pages),
         *routes.V1.bind(console),

@@ -85,15 +85,19 @@ class CodeViewer:
         while task.action_type != ActionType.TASK and task.parent:  # A trace or a condition is its caller's code.
             task = await self._records.get(replace(task.id, action=task.parent))
         view = CodeView(files=[], file="", lines=[], failure=None, earlier="", other_changes=[], problem="")
-        code = await self._code(task)
+        code = await self.code(task)
         try:
-            new = old = await self._sources(code)
+            new = old = await self.sources(code)
         except NoSources as error:
             return view | {"problem": str(error)}
         root = await self._records.get(replace(task.id, action=ROOT_ACTION))
-        if earlier := plan_of(root.run_spec).earlier:
+        if earlier := query.base or plan_of(root.run_spec).earlier:
             try:
-                old = await self._sources(await self._earlier_code(task, root, earlier))
+                if query.base:
+                    base = await self._records.get(replace(task.id, run=earlier, action=query.base_action))
+                    old = await self.sources(await self.code(base))
+                else:
+                    old = await self.sources(await self._earlier_code(task, root, earlier))
                 view["earlier"] = earlier
             except NoSources as error:
                 view["problem"] = f"It cannot be compared with run {earlier}. {error}"
@@ -102,21 +106,21 @@ class CodeViewer:
         await asyncio.to_thread(_fill, view, old, new, query.file, code, failure, mask)
         return view
 
-    async def _code(self, task: ActionRecord) -> Code:
+    async def code(self, task: ActionRecord) -> Code:
         return code_of(await Specs(self._records).of(task) if task.action_type == ActionType.TASK else b"")
 
     async def _earlier_code(self, task: ActionRecord, root: ActionRecord, earlier: str) -> Code:
         """That of the earlier root, unless the task has a bundle of its own. Raises NoSources."""
         query = RecordQuery(org=root.id.org, project=root.id.project, domain=root.id.domain, run=earlier, limit=1)
-        if task.task and (await self._code(task)).bundle != (await self._code(root)).bundle:
+        if task.task and (await self.code(task)).bundle != (await self.code(root)).bundle:
             query = replace(query, task=TaskId("", "", "", task.task.name, ""))
         else:
             query = replace(query, parent="")
         if not (found := await self._records.list(query)):
             raise NoSources("That run was pruned, or did not call this task.")
-        return await self._code(found[0])
+        return await self.code(found[0])
 
-    async def _sources(self, code: Code) -> Sources:
+    async def sources(self, code: Code) -> Sources:
         """Raises NoSources."""
         if code.pickled:
             raise NoSources("The code was pickled, as from a notebook, so there are no source files.")
@@ -159,6 +163,19 @@ def _fill(
     else:
         lines = _differences(_lines(before, mask), _lines(after, mask))
         view["lines"] = [(change, number, _cut(text)) for change, number, text in lines]
+
+
+def changed_lines(old: Sources, new: Sources, mask: Mask) -> Iterator[str]:
+    """`FILE:NUMBER TEXT` for each added line, or for each removed line of a file that got none. Others are named."""
+    for name in sorted({*old.digests, *new.digests}):
+        change, before, after = _change(old, new, name), old.texts.get(name), new.texts.get(name)
+        if not change:
+            continue
+        lines = [] if before is None or after is None else _differences(_lines(before, mask), _lines(after, mask))
+        edited = [(kind, number, text.strip()) for kind, number, text in lines if kind and text.strip()]
+        added = [f"{name}:{number} {text}" for kind, number, text in edited if kind == "added"]
+        removed = [f"{name}:{number} removed: {text}" for _, number, text in edited]
+        yield from added or removed or [name if change == "changed" else f"{name} {change}"]
 
 
 def _change(old: Sources, new: Sources, name: str) -> Change:

@@ -1,4 +1,4 @@
-"""Two runs side by side: their code, inputs and outputs, and the time that each task took."""
+"""Two runs or calls side by side: their code, inputs and outputs, and the time that each task took."""
 
 from __future__ import annotations
 
@@ -14,9 +14,8 @@ from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.data.cachekeys import inputs_hash, key_orders
-from wingbeat.control.rpc.names import missing_run
-from wingbeat.database import Connection, Database, get_blob, get_record
-from wingbeat.resources import ROOT_ACTION, ActionPhase, ActionRecord, ActionType, CacheStatus, RunId
+from wingbeat.database import Connection, Database, Records, get_blob
+from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionRecord, ActionType, CacheStatus, RunId
 from wingbeat.server.api import literals
 from wingbeat.server.api.failures import FAILED
 from wingbeat.server.api.query import CompareQuery
@@ -33,7 +32,7 @@ _TASKS = (
     f"COUNT(*) FILTER (WHERE phase = {int(ActionPhase.RECOVERED)}), "
     f"AVG(ended_at - COALESCE(started_at, created_at)) FILTER (WHERE {EXECUTED}), "
     f"MIN(spec_digest) FILTER (WHERE action_type = {int(ActionType.TASK)}) "
-    "FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? AND parent <> '' "
+    "FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? AND parent {} ? "
     f"GROUP BY 1 ORDER BY MIN(created_at) LIMIT {MAX_TASKS}"
 )
 
@@ -81,8 +80,8 @@ class Comparison(TypedDict):
 
 
 async def compare(db: Database, storage: Storage, query: CompareQuery) -> Comparison:
-    runs = RunId(*query.scope, query.base), query.action_id.run_id
-    before, after = await db.read(lambda c: [_root(c, run) for run in runs])
+    ids = RunId(*query.scope, query.base).action(query.base_action), query.action_id
+    before, after = [await Records(db).get(id) for id in ids]
     code = await db.read(lambda c: differences(_code(c, before.spec_digest), _code(c, after.spec_digest)))
     return {
         "before": summary(before),
@@ -90,7 +89,7 @@ async def compare(db: Database, storage: Storage, query: CompareQuery) -> Compar
         "code": code,
         "inputs": await _values(load_inputs, storage, before, after),
         "outputs": await _values(load_outputs, storage, before, after),
-        "tasks": await db.read(lambda c: _tasks(c, *runs, known=code)),
+        "tasks": await db.read(lambda c: _tasks(c, *ids, known=code)),
     }
 
 
@@ -162,12 +161,6 @@ def template_of(c: Connection, digest: str) -> TaskTemplate:
     return TaskSpec.FromString(get_blob(c, digest) or b"").task_template
 
 
-def _root(c: Connection, run: RunId) -> ActionRecord:
-    if (record := get_record(c, run.action(ROOT_ACTION))) is None:
-        raise missing_run(run)
-    return record
-
-
 def _code(c: Connection, digest: str) -> dict[str, str]:
     template = template_of(c, digest)
     pod, resources = template.k8s_pod.pod_spec, template.container.resources
@@ -193,7 +186,7 @@ async def _values(load: Loader, storage: Storage, before: ActionRecord, after: A
         return {"values": [], "problem": str(error)}
 
 
-def _tasks(c: Connection, before: RunId, after: RunId, *, known: list[Difference]) -> list[TaskComparison]:
+def _tasks(c: Connection, before: ActionId, after: ActionId, *, known: list[Difference]) -> list[TaskComparison]:
     (old, old_specs), (new, new_specs) = _calls(c, before), _calls(c, after)
     found: list[TaskComparison] = []
     for name in {**new, **old}:
@@ -203,12 +196,12 @@ def _tasks(c: Connection, before: RunId, after: RunId, *, known: list[Difference
     return found
 
 
-def _calls(c: Connection, run: RunId) -> tuple[dict[str, TaskCalls], dict[str, str]]:
-    """By task: its calls, and the spec digest of one of them."""
+def _calls(c: Connection, id: ActionId) -> tuple[dict[str, TaskCalls], dict[str, str]]:
+    """By task: its calls, and the spec digest of one of them. A root has all calls of its run, others their own."""
     calls, specs = {}, {}
-    for name, count, failed, cached, reused, mean, digest in c.query(
-        _TASKS, (run.org, run.project, run.domain, run.run)
-    ):
+    parent, name = ("<>", "") if id.action == ROOT_ACTION else ("=", id.action)
+    params = id.org, id.project, id.domain, id.run, name
+    for name, count, failed, cached, reused, mean, digest in c.query(_TASKS.format(parent), params):
         mean_ms = None if mean is None else float(mean) / 1000
         calls[name] = TaskCalls(calls=count, failed=failed, cached=cached, reused=reused, mean_ms=mean_ms)
         specs[name] = digest or ""

@@ -42,7 +42,7 @@ class Files:
     """The caller needs a role in the project that owns the file, whichever project the route names."""
 
     def __init__(self, viewers: Viewers, locations: Locations, links: Links) -> None:
-        self._viewers = viewers
+        self.viewers = viewers
         self._storage, self._locations, self._links = viewers.storage, locations, links
 
     async def listing(self, query: FileQuery) -> FileList:
@@ -56,7 +56,7 @@ class Files:
             # A pipe, a broken link or a name that is not UTF-8 does not hide the other files.
             with contextlib.suppress(ObjectMissing, OutsideStorage, UnicodeError):
                 each.encode()
-                await self._viewers.check_download(each)
+                await self.viewers.check_download(each)
                 size, url = (await self._storage.head(each)).size, self._links.download_url(each, _URL_LIFETIME)
                 files.append({"uri": each, "size": size, "url": url + "?save"})
         return {"files": files, "total": len(found)}

@@ -22,6 +22,7 @@ from flyteidl2.task.common_pb2 import Inputs
 from google.protobuf.message import DecodeError
 from pydantic import TypeAdapter
 
+from wingbeat.concurrency.pacing import batches
 from wingbeat.control.masking.messages import MessageMask
 from wingbeat.control.masking.runs import RunMasks
 from wingbeat.control.rpc.errors import InvalidRequest
@@ -30,24 +31,21 @@ from wingbeat.plugins.common.mask import NO_MASK
 from wingbeat.resources import RunId
 from wingbeat.server.api import literals
 from wingbeat.server.api.query import InputSearchQuery, InputsQuery
+from wingbeat.server.api.stored_values import read_small_objects
 from wingbeat.settings.quantities import parse_seconds
-from wingbeat.storage import FolderStorage, ObjectMissing, OutsideStorage, Storage, StorageUnavailable
+from wingbeat.storage import Storage
 
 MAX_ACTIONS = 100
-MAX_BYTES = 2**20
-"""Larger inputs get no summary."""
 MAX_FIELDS = 32
 MAX_VALUE, KEPT_ENDS = 250, 100
 MAX_MATCHES = 5000
 READS_PER_SEARCH = 2000
-CONCURRENT_READS = 16
 ROWS_PER_WRITE = 250
 
 _RUN = "org = ? AND project = ? AND domain = ? AND run = ?"
 # PostgreSQL's statistics take a new run to have one action. Joins and lookups per row would then be quadratic.
 _CHILDREN = f"actions WHERE {_RUN} AND parent <> '' AND input_uri <> ''"
 _UNREAD = f"SELECT name FROM {_CHILDREN} EXCEPT SELECT name FROM input_summaries WHERE {_RUN}"
-_UNREADABLE = (ObjectMissing, OutsideStorage, DecodeError, ValueError)
 
 Summaries = dict[str, dict[str, str]]
 
@@ -156,28 +154,17 @@ async def _read(
 ) -> dict[str, str]:
     """Summaries by action; empty for inputs that will never be readable. Raises StorageUnavailable."""
     uris = await _by_name(db, f"input_uri FROM {_CHILDREN}", run, names)
-    found, pending = dict.fromkeys(uris, ""), iter(uris.items())
     secrets = await masks.of(RunId(*run)) if uris else NO_MASK
-    summarize = partial(_summarize, mask=MessageMask(secrets, storage.base_uri) if secrets else None)
+    mask = MessageMask(secrets, storage.base_uri) if secrets else None
+    found = dict.fromkeys(uris, "")
 
-    def read_files(folder: FolderStorage) -> None:
-        for name, uri in pending:
-            with contextlib.suppress(*_UNREADABLE), folder.open_object(uri) as file:
-                if len(data := file.read(MAX_BYTES + 1)) <= MAX_BYTES:
-                    found[name] = summarize(data)
+    def summarize(some: list[str], stored: dict[str, bytes]) -> None:
+        for name in some:
+            with contextlib.suppress(KeyError, DecodeError, ValueError):
+                found[name] = _summarize(stored[uris[name]], mask)
 
-    async def read_objects() -> None:
-        for name, uri in pending:
-            with contextlib.suppress(*_UNREADABLE):
-                found[name] = await asyncio.to_thread(summarize, await storage.get(uri, limit=MAX_BYTES))
-
-    if isinstance(storage, FolderStorage):  # A change of threads for each file would cost more than reading it.
-        try:
-            await asyncio.to_thread(read_files, storage)
-        except OSError as error:
-            raise StorageUnavailable(f"inputs cannot be read from {storage.base_uri}: {error}") from None
-    else:
-        await asyncio.gather(*(read_objects() for _ in range(CONCURRENT_READS)))
+    for some in batches(uris):
+        await asyncio.to_thread(summarize, some, await read_small_objects(storage, [uris[name] for name in some]))
     return found
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -97,15 +97,33 @@ class InputSearchQuery(ActionQuery, frozen=True):
 
 
 class CompareQuery(ActionQuery, frozen=True, kw_only=True):
-    """`base` is the run that `run` is compared with."""
+    """`action` of `run` is compared with `base_action` of the run `base`."""
 
     base: str
+    base_action: str = ROOT_ACTION
 
 
 class CodeQuery(ActionQuery, frozen=True):
-    """Without `file`, it is the one that failed, else one that changed, else the task's own."""
+    """Without `file`, it is the one that failed, else one that changed, else the task's own.
+
+    Changes are relative to `base_action` of the run `base`, or without that to the run that this one recovers."""
 
     file: str = ""
+    base: str = ""
+    base_action: str = ROOT_ACTION
+
+
+class ResultsQuery(ListQuery, frozen=True, kw_only=True):
+    """`sort`, `x` and `y` name columns, and `where` has conditions such as `lr<0.01 model=cnn`. By default the order is
+    ascending, or without `sort` the newest first. With `x` and `y`, the rows have only those two columns."""
+
+    task: Annotated[str, msgspec.Meta(min_length=1)]
+    sort: str = ""
+    order: Literal["", "asc", "desc"] = ""
+    where: Annotated[str, msgspec.Meta(max_length=2000)] = ""
+    token: str = ""
+    x: str = ""
+    y: str = ""
 
 
 class OverviewQuery(ProjectQuery, frozen=True):

@@ -61,6 +61,9 @@ from wingbeat.server.api.overview import Overview, overview
 from wingbeat.server.api.progress import Output, Progress, output, progress
 from wingbeat.server.api.recovery_plans import PlanRequest, RecoveryPlans
 from wingbeat.server.api.requirements import RequirementCheck
+from wingbeat.server.api.results.edits import Edits
+from wingbeat.server.api.results.index import ResultIndex
+from wingbeat.server.api.results.table import ResultPage, find_task, result_page
 from wingbeat.server.api.reuse import recovery_report
 from wingbeat.server.api.run_details import RunDetails
 from wingbeat.server.api.samples import UsageHistory, usage_history
@@ -142,6 +145,11 @@ class Console:
     prompts: Prompts | None = None
 
     @cached_property
+    def result_index(self) -> ResultIndex:
+        edits = Edits(self.db, self.code_viewer)
+        return ResultIndex(self.db, self.unmasked_storage, edits, self.files.viewers.mask_of_project)
+
+    @cached_property
     def code_viewer(self) -> CodeViewer:
         return CodeViewer(self.records, self.unmasked_storage, self.masks, self.files.authorized)
 
@@ -220,6 +228,11 @@ class Console:
     async def input_search(self, query: q.InputSearchQuery) -> InputMatches:
         return await input_index.search(self.db, self.unmasked_storage, self.masks, query)
 
+    async def results(self, query: q.ResultsQuery) -> ResultPage:
+        task = await self.db.read(lambda c: find_task(c, query))
+        await self.result_index.catch_up(task)
+        return await self.db.read(lambda c: result_page(c, task, query))
+
     def version(self, request: Request) -> Response:
         return json_response({"version": __version__})
 
@@ -280,6 +293,7 @@ V1.json(GET, f"{IN}/used-files", runner(), q.ActionQuery, UsedFiles, Console.use
 V1.json(GET, f"{IN}/code", viewer(), q.CodeQuery, CodeView, lambda c, r: c.code_viewer.view(r))
 V1.json(GET, f"{IN}/follow-ups", viewer(), q.ActionQuery, list[FollowUp], lambda c, r: follow_ups_of(c.db, r))
 V1.json(GET, f"{IN}/calls", viewer(), q.TriggersQuery, list[CalledTask], lambda c, r: c.recent_calls.tasks(r))
+V1.json(GET, f"{IN}/results", viewer(), q.ResultsQuery, ResultPage, Console.results)
 V1.fallback(GET, IN + "/{resource}", viewer())
 V1.fallback(GET, "/{path}", None)
 
