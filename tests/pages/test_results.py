@@ -120,7 +120,7 @@ async def test_sorting_filtering_and_paging_agree_with_python(served):
         "model~cnn": lambda each: "cnn" in each["model"],
         "model=10": lambda each: each["model"] == "10",
         "loss!=9": lambda each: each["loss"] != 9,
-        "model=\"' OR 1=1 --\"": lambda each: False,
+        'model="\' OR 1=1 --"': lambda each: False,
         "model~%": lambda each: False,
     }.items():
         assert await found(where) == {each["n"] for each in calls if holds(each)}, where

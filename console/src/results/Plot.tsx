@@ -103,7 +103,8 @@ function numericAxis(cells: ResultCell[]) {
   const numbers = cells.map(({ number }) => number ?? 0);
   const [least, most, kind] = [Math.min(...numbers), Math.max(...numbers), cells[0]?.kind ?? "number"];
   const axis = { type: "number" as const, tickFormatter: (number: number) => numberText(kind, number) };
-  if (!(kind === "number" && least > 0 && most / least >= LOG_SCALE_RATIO)) return { ...axis, domain: ["auto", "auto"] };
+  if (!(kind === "number" && least > 0 && most / least >= LOG_SCALE_RATIO))
+    return { ...axis, domain: ["auto", "auto"] };
   const [first, last] = [Math.floor(Math.log10(least)), Math.ceil(Math.log10(most))];
   const ticks = Array.from({ length: last - first + 1 }, (_, index) => Number(`1e${first + index}`));
   return { ...axis, scale: "log" as const, domain: [Number(`1e${first}`), Number(`1e${last}`)], ticks };

@@ -8,8 +8,9 @@ from typing import Any, NamedTuple, TypedDict
 from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.workflow.run_definition_pb2 import RunSource
+from msgspec.structs import astuple
 
-from wingbeat.database import Connection, Database, Records
+from wingbeat.database import Connection, Database, Records, rows
 from wingbeat.database.paging import Page, SortKey
 from wingbeat.database.times import to_micros
 from wingbeat.resources import ROOT_ACTION, RunId
@@ -45,15 +46,22 @@ def later_runs(c: Connection, condition: str, params: Sequence[Any], *, since: i
     token = ""
     while True:
         page = Page(keys, _RUNS_PER_READ, token)
-        found, token = page.read(c, "org, project, domain, run, phase, run_spec", "actions", where, params)
-        for org, project, domain, run, phase, stored in found:
+        found, token = page.read(c, "org, project, domain, run, task_name, phase, run_spec", "actions", where, params)
+        for org, project, domain, run, task, phase, stored in found:
             spec = RunSpec.FromString(bytes(stored))
-            if spec.relation.relation_type in _RELATIONS:
-                named = spec.relation.related_to
-                if (named.project or project, named.domain or domain) == (project, domain):
-                    yield LaterRun(run, words.phase_class(phase), spec, RunId(org, project, domain, named.name))
+            kind, named = spec.relation.relation_type, spec.relation.related_to
+            if kind not in _RELATIONS or (named.project or project, named.domain or domain) != (project, domain):
+                continue
+            earlier = RunId(org, project, domain, named.name)
+            if kind == RelationType.RELATION_TYPE_RECOVER or _has_root_task(c, earlier, task):
+                yield LaterRun(run, words.phase_class(phase), spec, earlier)
         if not token:
             return
+
+
+def _has_root_task(c: Connection, run: RunId, task: str | None) -> bool:
+    """A rerun of one of a run's children is no rerun of the run."""
+    return c.query(f"SELECT task_name FROM actions WHERE {rows.KEY}", astuple(run.action(ROOT_ACTION))) == [(task,)]
 
 
 async def follow_ups_of(db: Database, query: ActionQuery) -> list[FollowUp]:
