@@ -52,6 +52,20 @@ async def test_an_authority_of_this_computer_vouches_for_each_app(planes: Planes
             assert (await client.get(f"{planes.internal}{HELLO_PATH}/", headers={"host": "localhost"})).text == "safe"
 
 
+@pytest.mark.parametrize("planes", [pytest.param(EnvoyDataPlane, id="envoy")], indirect=True)
+async def test_a_new_server_keeps_the_names_in_the_certificate_until_it_knows_the_apps(planes: Planes) -> None:
+    planes.ingress = msgspec.structs.replace(planes.ingress, authority=True)
+    async with running(says("safe")) as port:
+        first = await planes.serve(port)
+        trust = trusting(planes.folder / "authority.pem")
+        await first.close(keep=True)
+        second = await planes.start()
+        for _ in range(20):
+            assert await ask(planes, trust, HELLO_HOST) == "safe"
+        await second.set_routes([route(hosts=("shop.example.com",))])
+        assert await ask(planes, trust, "shop.example.com") == "safe"
+
+
 async def test_the_usual_port_is_not_written_into_the_address_with_https(planes: Planes) -> None:
     host = "127.0.0.43"
     try:

@@ -107,6 +107,8 @@ class EnvoyDataPlane:
         """Whose endpoints this server has told."""
         self._certificates = Certificates(Path(ingress.authority_folder or folder))
         self._certificate: tuple[str, str] | None = None
+        self._keeps_certificate = False
+        """An adopted Envoy's certificate has the apps' names, which this server knows only once it has the routes."""
         self._callback: Callable[[AppId], None] = lambda app: None
         self._on_lookup: Callable[[AppId], None] = lambda app: None
         self._lock = asyncio.Lock()
@@ -117,6 +119,7 @@ class EnvoyDataPlane:
     async def start(self) -> None:
         config = bootstrap(str(self._folder), str(self._sockets))
         adopted = await self._process.adopt_running(config, workers=self._ingress.workers)
+        self._keeps_certificate = adopted and self._ingress.authority and (self._folder / CERTIFICATE).exists()
         for folder in (self._folder, self._folder / "endpoints", self._sockets):
             folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         await self._activator.start(self._sockets / ACTIVATOR_SOCKET)
@@ -188,6 +191,7 @@ class EnvoyDataPlane:
             for app in changed:
                 self._working_set.touch(app)
             self._update_targets(changed)
+            self._keeps_certificate = False
             self._certify()
             await self._reroute()
 
@@ -446,7 +450,7 @@ class EnvoyDataPlane:
     def _certify(self) -> None:
         """Write down the certificate, when it is another one than before, or needed for other names. Raises
         CertificateError."""
-        if not self._ingress.tls:
+        if not self._ingress.tls or self._keeps_certificate:
             return
         found = self._certificates.current(self._ingress, self._index.routes.values())
         if found != self._certificate:
