@@ -5,9 +5,11 @@ import { useScope, useUrlState } from "../lib/location";
 import { PHASES, phaseLabel } from "../lib/phases";
 import { SearchBox } from "../ui/SearchBox";
 
+/** Only an action within a run is suspended, or reused by a recovery. */
+const NOT_OF_RUNS = ["suspended", "recovered"];
 const STATUSES = [
   { value: "", label: "Any status" },
-  ...PHASES.filter((value) => value !== "suspended").map((value) => ({ value, label: phaseLabel(value) })),
+  ...PHASES.filter((value) => !NOT_OF_RUNS.includes(value)).map((value) => ({ value, label: phaseLabel(value) })),
 ];
 export const PERIODS = [
   { value: "", label: "Any time" },

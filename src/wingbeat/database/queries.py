@@ -187,6 +187,22 @@ def where(query: RecordQuery) -> tuple[str, list[Any]]:
     return " AND ".join(parts) or "1 = 1", params
 
 
+def contains_in_any_case(sql: str, text: str) -> tuple[str, list[Any]]:
+    """The condition that an SQL expression contains `text`. The databases' lower() changes only ASCII letters, so the
+    other letters of `text` are folded one by one."""
+    folds: dict[str, str] = {}
+    for letter in text:
+        if not letter.isascii():
+            forms = [
+                each for each in (letter.upper().lower(), letter.lower(), letter, letter.upper()) if len(each) == 1
+            ]
+            folds |= dict.fromkeys(forms, forms[0])
+    wanted = "".join(folds.get(letter, letter.lower()) for letter in text)
+    if not folds:
+        return f"instr(lower({sql}), ?) > 0", [wanted]
+    return f"instr(translate(lower({sql}), ?, ?), ?) > 0", ["".join(folds), "".join(folds.values()), wanted]
+
+
 def sort_keys(query: RecordQuery) -> list[SortKey]:
     """Raises BadQuery."""
     keys = []
@@ -229,7 +245,7 @@ def _condition(each: Filter) -> tuple[str, list[Any]]:
     if function is FilterFunction.CONTAINS:
         return f"instr({sql}, ?) > 0", [text]
     if function is FilterFunction.CONTAINS_CASE_INSENSITIVE:
-        return f"instr(lower({sql}), ?) > 0", [text.lower()]
+        return contains_in_any_case(sql, text)
     ends = f"substr({sql}, length({sql}) - ?) = ?"
     if function is FilterFunction.NOT_ENDS_WITH:
         ends = f"NOT ({ends})"

@@ -50,6 +50,11 @@ sqlite3.register_adapter(bytes, _as_it_is)
 sqlite3.register_adapter(type(None), _as_it_is)
 
 
+def _translate(text: str | None, old: str, new: str) -> str | None:
+    """As in PostgreSQL, for `old` and `new` of the same length."""
+    return text and text.translate(str.maketrans(old, new))
+
+
 def library_problem() -> str:
     """Why a server cannot use the SQLite of this Python; empty if it can."""
     found = f"this Python uses SQLite {sqlite3.sqlite_version}"
@@ -99,6 +104,7 @@ class SqliteSession(Session):
                 "secure_delete = FAST",  # some systems have it write zeros over all that goes
             ):
                 self._db.execute("PRAGMA " + pragma).fetchall()
+            self._db.create_function("translate", 3, _translate)
         except sqlite3.Error as error:
             raise self.explain(error) or error from error
         self._cursor = self._db.cursor()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import re
 from functools import cache, partial
-from typing import NotRequired, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 
@@ -65,8 +65,6 @@ class RunPage(TypedDict):
 
 
 async def runs(db: Database, query: RunsQuery) -> RunPage:
-    search = query.search.strip()
-    label = re.fullmatch(r"([^\s=]*)=(.*)", search)
     selection = RecordQuery(
         org=DEFAULT_ORG,
         project=query.project,
@@ -74,7 +72,6 @@ async def runs(db: Database, query: RunsQuery) -> RunPage:
         domain=query.domain,
         parent="",
         task=TaskId("", "", "", query.task, query.version),
-        labels=((label[1], label[2]),) if label else (),
         paused=query.phase == "paused",
         filters=_filters(query),
     )
@@ -82,10 +79,10 @@ async def runs(db: Database, query: RunsQuery) -> RunPage:
     if query.hide_builds:
         condition += " AND COALESCE(task_name, '') <> ?"
         params.append(images.TASK_NAME)
-    if search and not label:
-        for part in search.split(": "):  # A note joins an error's code to one line of its message.
-            condition += f" AND instr(lower({_SEARCHED}), lower(?)) > 0"
-            params.append(part)
+    if search := query.search.strip():
+        matches, values = _matches(search)
+        condition += f" AND ({matches})"
+        params += values
     page = Page(queries.sort_keys(selection), query.limit, query.token, skip=query.start or 0)
 
     def read(c: Connection) -> RunPage:
@@ -99,6 +96,18 @@ async def runs(db: Database, query: RunsQuery) -> RunPage:
         return {"runs": listed, "more": bool(token), "token": token}
 
     return await db.read(read)
+
+
+def _matches(search: str) -> tuple[str, list[Any]]:
+    """An SQL condition. A search such as `rate=5.0` may mean a label, or a part of an error."""
+    # A note joins an error's code to one line of its message.
+    parts = [queries.contains_in_any_case(_SEARCHED, part) for part in search.split(": ")]
+    condition = " AND ".join(sql for sql, _ in parts)
+    params = [value for _, values in parts for value in values]
+    if label := re.fullmatch(r"([^\s=]*)=(.*)", search):
+        has_label, values = queries.where(RecordQuery(labels=((label[1], label[2]),)))
+        return f"{has_label} OR ({condition})", values + params
+    return condition, params
 
 
 def _needs_signal(c: Connection, root: ActionRecord) -> bool:
