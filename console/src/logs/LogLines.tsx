@@ -1,12 +1,19 @@
 import "./logs.css";
 import { Highlight, Text, UnstyledButton } from "@mantine/core";
 import { useVirtualizer } from "@tanstack/react-virtual";
-import { useLayoutEffect, useRef, type ReactNode, type UIEvent } from "react";
+import { useEffect, useLayoutEffect, useMemo, useRef, type ReactNode, type UIEvent } from "react";
 import type { AppLogLine } from "../api/types";
 import { clock, visible } from "../lib/format";
 import { Ansi } from "./Ansi";
+import { excerpt } from "./excerpt";
 
-type LogLine = Omit<AppLogLine, "replica" | "at"> & { at: string | number };
+type LogLine = Omit<AppLogLine, "replica" | "at"> & { at: string | number; whole?: string };
+
+/** A line that a search found, now among its neighbours. */
+export interface Hit<T> {
+  line: T;
+  search: string;
+}
 
 const LINE_HEIGHT = 20;
 
@@ -17,6 +24,7 @@ interface Props<T> {
   pinned: boolean;
   onPin: (pinned: boolean) => void;
   onJump?: (line: T) => void;
+  hit?: Hit<T>;
   /** Where each line comes from, in a log of several. */
   source?: (line: T) => ReactNode;
   label?: string;
@@ -24,7 +32,7 @@ interface Props<T> {
 }
 
 export function LogLines<T extends LogLine>(props: Props<T>) {
-  const { lines, search, pinned, onPin, onJump, source, label = "Log", empty } = props;
+  const { lines, search, pinned, onPin, onJump, hit, source, label = "Log", empty } = props;
   const scroller = useRef<HTMLDivElement>(null);
   const lastTop = useRef(0);
   const list = useVirtualizer({
@@ -39,6 +47,10 @@ export function LogLines<T extends LogLine>(props: Props<T>) {
     scroller.current.scrollTop = height;
     lastTop.current = scroller.current.scrollTop;
   }, [pinned, height, lines]);
+  const hitIndex = useMemo(() => (hit ? lines.indexOf(hit.line) : -1), [lines, hit]);
+  useEffect(() => {
+    if (hitIndex >= 0) list.scrollToIndex(hitIndex, { align: "center" });
+  }, [hitIndex, list]);
 
   function onScroll({ currentTarget: { scrollTop, scrollHeight, clientHeight } }: UIEvent) {
     if (scrollHeight - scrollTop - clientHeight < 2) onPin(true);
@@ -65,6 +77,7 @@ export function LogLines<T extends LogLine>(props: Props<T>) {
       <div style={{ height }}>
         {list.getVirtualItems().map(({ index, start }) => {
           const line = lines[index];
+          const wanted = hit && index === hitIndex ? hit.search : search;
           return (
             line && (
               <div
@@ -72,6 +85,7 @@ export function LogLines<T extends LogLine>(props: Props<T>) {
                 ref={list.measureElement}
                 data-index={index}
                 data-system={line.system}
+                aria-current={index === hitIndex || undefined}
                 style={{ top: start }}
               >
                 {search && onJump ? (
@@ -82,9 +96,9 @@ export function LogLines<T extends LogLine>(props: Props<T>) {
                   <time title={new Date(line.at).toISOString()}>{clock(line.at)}</time>
                 )}
                 {source?.(line)}
-                {search ? (
-                  <Highlight inherit highlight={search}>
-                    {visible(line.text)}
+                {wanted ? (
+                  <Highlight inherit highlight={wanted}>
+                    {visible(line.whole ? excerpt(line.whole, wanted) : line.text)}
                   </Highlight>
                 ) : (
                   <span>{line.styled ? <Ansi text={line.styled} /> : visible(line.text)}</span>

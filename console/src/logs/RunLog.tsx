@@ -9,7 +9,7 @@ import { useNamed, useUrlState } from "../lib/location";
 import type { Tree } from "../run/tree";
 import { SearchBox } from "../ui/SearchBox";
 import { Loaded } from "../ui/states";
-import { LogLines } from "./LogLines";
+import { LogLines, type Hit } from "./LogLines";
 import { MergedLog, type MergedLine } from "./merging";
 
 const REQUEST_GAP_MS = 20;
@@ -78,13 +78,19 @@ function Lines({ tree, loading, task, search }: Props & { task: string; search: 
   const [, update] = useUrlState();
   const live = tree.root.end === Infinity;
   const [pinned, setPinned] = useState(live);
+  const [hit, setHit] = useState<Hit<MergedLine>>();
   const query = useMergedLog(tree, task);
   const { lines: all, full, unread, current } = query.data ?? {};
   const lines = useMemo(() => {
     const wanted = search.toLowerCase();
-    return (wanted ? all?.filter(({ text }) => text.toLowerCase().includes(wanted)) : all) ?? [];
+    return (wanted ? all?.filter(({ text, whole = text }) => whole.toLowerCase().includes(wanted)) : all) ?? [];
   }, [all, search]);
   const reading = !!unread || loading || (!live && !current);
+  function showInContext(line: MergedLine) {
+    setHit({ line, search });
+    setPinned(false);
+    update({ find: "" }, "push");
+  }
   function source({ action, attempt }: MergedLine) {
     const node = tree.nodes.get(action);
     const name = visible(`${node?.name ?? action}${node?.suffix ?? ""}${attempt > 1 ? ` (attempt ${attempt})` : ""}`);
@@ -105,6 +111,8 @@ function Lines({ tree, loading, task, search }: Props & { task: string; search: 
             search={search}
             pinned={pinned && live}
             onPin={setPinned}
+            onJump={showInContext}
+            hit={search ? undefined : hit}
             source={source}
             empty={reading ? "Reading…" : undefined}
           />

@@ -51,3 +51,11 @@ test("a running attempt is read again, also once after its end", async () => {
   expect(await texts(log, 1000)).toEqual(["one", "last"]);
   expect(await log.step(1e9, 1000)).toBe(false);
 });
+
+test("no part of a long line is dropped", async () => {
+  const pieces = Array.from({ length: 10 }, (_, index) => String(index).repeat(16_384));
+  const log = new MergedLog(reader({ "a:1": pieces.map((piece, index) => line(index, piece, index === 9)) }));
+  log.track([action("a")]);
+  expect((await texts(log)).map(({ length }) => length)).toEqual([4001, 4001, 4001]);
+  expect(log.lines.map(({ whole }) => whole).join("")).toBe(pieces.join(""));
+});

@@ -4,7 +4,10 @@ import type { Output } from "../api/types";
 const LOGS_PER_REQUEST = 200;
 export const MAX_LINES = 200_000;
 const MAX_CHARACTERS = 50_000_000;
+/** Characters shown of one line. */
 const MAX_LINE = 4000;
+/** A line that has reached this length continues in a new one, because each piece that joins it costs as much. */
+const MAX_JOINED = 64_000;
 /* eslint-disable no-control-regex */
 const CODES = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\))/g;
 const STYLE = /^\x1b\[[0-9;]*m$/;
@@ -18,6 +21,8 @@ export interface MergedLine {
   system: boolean;
   text: string;
   styled?: string;
+  /** For searches, if `text` is cut short. */
+  whole?: string;
 }
 
 interface Logged {
@@ -95,12 +100,12 @@ export class MergedLog {
     const open = system ? undefined : source.open;
     const { action, attempt } = source;
     source.reached = Math.max(source.reached, micros / 1000);
-    const line = open?.line ?? { at: micros / 1000, action, attempt, system, text: "" };
-    const raw = overwritten((open?.raw ?? "") + piece).slice(0, 4 * MAX_LINE);
-    this.characters -= line.text.length;
+    const line: MergedLine = open?.line ?? { at: micros / 1000, action, attempt, system, text: "" };
+    const raw = overwritten((open?.raw ?? "") + piece);
+    this.characters -= (line.whole ?? line.text).length;
     Object.assign(line, displayed(raw));
-    this.characters += line.text.length;
-    if (!system) source.open = complete ? undefined : { line, raw };
+    this.characters += (line.whole ?? line.text).length;
+    if (!system) source.open = complete || raw.length >= MAX_JOINED ? undefined : { line, raw };
     return open ? [] : [line];
   }
 }
@@ -108,9 +113,9 @@ export class MergedLog {
 /** What a terminal would still show, as of a progress bar. A final carriage return waits for what follows it. */
 const overwritten = (raw: string) => raw.slice(raw.lastIndexOf("\r", raw.replace(/\r+$/, "").length - 1) + 1);
 
-function displayed(raw: string): Pick<MergedLine, "text" | "styled"> {
+function displayed(raw: string): Pick<MergedLine, "text" | "styled" | "whole"> {
   const styled = raw.replaceAll("\r", "").replace(CODES, (code) => (STYLE.test(code) ? code : ""));
   const text = styled.replace(CODES, "");
-  if (text.length > MAX_LINE) return { text: `${text.slice(0, MAX_LINE)}…`, styled: undefined };
-  return { text, styled: styled === text ? undefined : styled };
+  if (text.length > MAX_LINE) return { text: `${text.slice(0, MAX_LINE)}…`, styled: undefined, whole: text };
+  return { text, styled: styled === text ? undefined : styled, whole: undefined };
 }

@@ -28,6 +28,7 @@ SHOWN_LINES = 500
 """Lines from the end of the log that an event stream starts with."""
 MAX_LINE = 4_000
 """Characters shown of one line."""
+AROUND_HIT = 200
 BATCH = 500
 """Lines read between two yields to the event loop."""
 LEAST_SECONDS = 0.25
@@ -63,10 +64,10 @@ async def log_page(records: Records, source: LogSource, query: LogQuery) -> LogP
     entries, more = await open_log(source, record.id, query.attempt).page(request)
     if not entries and not await source.available(record.id, query.attempt):
         return {"lines": _lines(enumerate(instead_of_log(record)), join=False), "more": False}
-    return {"lines": await asyncio.to_thread(_lines, entries, join=not query.search), "more": more}
+    return {"lines": await asyncio.to_thread(_lines, entries, join=not query.search, search=query.search), "more": more}
 
 
-def _lines(entries: Iterable[Entry], *, join: bool) -> list[PagedLine]:
+def _lines(entries: Iterable[Entry], *, join: bool, search: str = "") -> list[PagedLine]:
     groups: list[list[Entry]] = []
     for entry in entries:
         if join and groups and not groups[-1][-1][1].complete and entry[1].originator == "user":
@@ -79,14 +80,14 @@ def _lines(entries: Iterable[Entry], *, join: bool) -> list[PagedLine]:
             "next": group[-1][0] + 1,
             "at": group[0][1].timestamp,
             "system": group[0][1].originator == "system",
-            **line_text("".join(line.text for _, line in group)),
+            **line_text("".join(line.text for _, line in group), search),
         }
         for group in groups
     ]
 
 
-def line_text(raw: str) -> LineText:
-    text = clean(raw)
+def line_text(raw: str, search: str = "") -> LineText:
+    text = clean(raw, search)
     last = raw.rstrip("\r\n").rpartition("\r")[2]
     if len(last) <= 4 * MAX_LINE and _STYLE.search(last):
         styled = TERMINAL_CODES.sub(lambda code: code[0] if _STYLE.fullmatch(code[0]) else "", last)
@@ -95,10 +96,16 @@ def line_text(raw: str) -> LineText:
     return {"text": text}
 
 
-def clean(text: str) -> str:
-    """`as_displayed`, and no longer than MAX_LINE."""
+def clean(text: str, search: str = "") -> str:
+    """`as_displayed`. Of a line longer than MAX_LINE, its beginning or the part in which `search` first occurs."""
     text = as_displayed(text)
-    return text if len(text) <= MAX_LINE else f"{text[:MAX_LINE]}… ({len(text) - MAX_LINE:,} more characters)"
+    if len(text) <= MAX_LINE:
+        return text
+    if hit := search and re.search(re.escape(search), text, re.IGNORECASE):
+        start = max(0, hit.start() - AROUND_HIT)
+        end = hit.end() + AROUND_HIT
+        return f"{'…' if start else ''}{text[start:end]}{'…' if end < len(text) else ''}"
+    return f"{text[:MAX_LINE]}… ({len(text) - MAX_LINE:,} more characters)"
 
 
 def render(lines: Iterable[LogLine]) -> Html:
