@@ -325,7 +325,9 @@ export interface FailedTask {
   traceback: string;
 }
 
+/** `name` is the path within the folder, and ends with the name under which `url` saves the file. */
 export interface File {
+  name: string;
   size: number;
   uri: string;
   url: string;
@@ -783,8 +785,10 @@ export interface SourceFile {
   name: string;
 }
 
+/** `place` is such as `o0`, `parts[3]` or `model.weights`. */
 export interface Stored {
   format: string;
+  place: string;
   uri: string;
 }
 
@@ -864,7 +868,7 @@ export interface TimeRun {
   backfill: string;
 }
 
-/** `recent` has its newest runs, the newest first. */
+/** `recent` has its newest runs, the newest first. `last` is when it was last due or started a run, also in a backfill or by hand. */
 export interface Trigger {
   active: boolean;
   error: string;

@@ -16,8 +16,8 @@ from google.protobuf.struct_pb2 import Struct
 REMEMBERED_SCHEMAS = 64
 _URI_KEYS = ("path", "uri", "pickle_file")
 """How the SDK stores a File or Dir, a DataFrame, and a pickled dict inside a structured value."""
-_FILE_KEYS = {"path", "name", "format"}
-_FRAME_KEYS = {"uri", "format"}
+FILE_KEYS = {"path", "name", "format"}
+FRAME_KEYS = {"uri", "format"}
 _PICKLE_FORMAT = "PythonPickle"
 _STRUCTURED = (SimpleType.STRUCT, SimpleType.BINARY)
 
@@ -133,7 +133,7 @@ def _in_structure(value: object) -> Iterator[Location]:
         if isinstance(value := pending.pop(), dict):
             for key in _URI_KEYS:
                 if isinstance(uri := value.get(key), str):
-                    is_data = value.keys() >= _FRAME_KEYS or value.keys() >= _FILE_KEYS
+                    is_data = value.keys() >= FRAME_KEYS or value.keys() >= FILE_KEYS
                     yield Location(uri, pickled=key == "pickle_file", is_data=is_data, hashed=bool(value.get("hash")))
             pending.extend(value.values())
         elif isinstance(value, list | tuple):

@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 
 _PROBED = ("/", "/healthz", "/readyz")
 """Paths of load balancers' health checks, which send host names of their own."""
+_SAVE = re.compile(r"\?save(\.parquet|\.csv)?$")
+"""Ends the URL of a download that a browser is to save, with an extension to add to its name."""
 _CONNECTIONS = 2048
 """A task that uses the bucket proxy opens a few dozen."""
 _TRANSFERS = 24
@@ -233,7 +235,7 @@ class DataHandler(BaseHTTPRequestHandler):
         return True  # the client may go on once it was found to be allowed to: see _put
 
     def _grant(self, kind: str) -> Grant:
-        token = self.path.removeprefix(f"/{kind}/").removesuffix("?save")
+        token = _SAVE.sub("", self.path.removeprefix(f"/{kind}/"))
         return self.server.signer.check(token, {"upload": "PUT", "download": "GET"}[kind])
 
     def _put(self) -> None:
@@ -324,8 +326,9 @@ class DataHandler(BaseHTTPRequestHandler):
         kind = mimetypes.guess_type(uri)[0] or "application/octet-stream"
         self.send_header("Content-Type", f"{kind}; charset=utf-8" if kind.startswith("text/") else kind)
         self.send_header("Content-Length", str(count))
-        if self.path.endswith("?save"):
-            self.send_header("Content-Disposition", f"attachment; filename*=UTF-8''{quote(uri.rpartition('/')[2])}")
+        if save := _SAVE.search(self.path):
+            name = uri.rpartition("/")[2] + (save[1] or "")
+            self.send_header("Content-Disposition", f"attachment; filename*=UTF-8''{quote(name)}")
         self.send_header("Accept-Ranges", "bytes")
         # What a task wrote may be hostile: it gets an origin of its own and no other type than it has.
         self.send_header("Content-Security-Policy", "sandbox allow-scripts")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from itertools import islice
 from typing import Any, TypedDict
 
@@ -35,9 +35,9 @@ from wingbeat.server.api.story import (
     Story,
     build_story,
 )
+from wingbeat.server.api.value_files import Stored, files_in
 from wingbeat.storage.protocol import Storage
 
-MAX_FILES = 10
 FindHolds = Callable[[ActionRecord], Awaitable[Holds]]
 
 
@@ -73,11 +73,6 @@ class Why(TypedDict):
     requests: dict[str, float]
     usage: dict[int, AttemptUsage]
     pods: dict[int, Pod]
-
-
-class Stored(TypedDict):
-    uri: str
-    format: str
 
 
 class NamedValue(TypedDict):
@@ -185,20 +180,8 @@ async def _read(load: Loader, storage: Storage, record: ActionRecord) -> Values:
 def _describe(message: Any) -> Values:
     found: list[NamedValue] = []
     for each in islice(message.literals, literals.MAX_VALUES):
-        value, files = literals.describe(each.name, each.value), list(islice(_files(each.value), MAX_FILES))
+        value, files = literals.describe(each.name, each.value), files_in(each.name, each.value)
         found.append({"name": value.name, "kind": value.kind, "text": value.text, "files": files})
     for pair in islice(getattr(message, "context", ()), literals.MAX_VALUES):
         found.append({"name": pair.key, "kind": "context", "text": pair.value[: literals.MAX_TEXT], "files": []})
     return {"values": found}
-
-
-def _files(literal: Any) -> Iterator[Stored]:
-    scalar, frame = literal.scalar, literal.scalar.structured_dataset
-    if scalar.blob.uri:
-        yield {"uri": scalar.blob.uri, "format": scalar.blob.metadata.type.format}
-    elif frame.uri:
-        yield {"uri": frame.uri, "format": frame.metadata.structured_dataset_type.format or "parquet"}
-    elif scalar.HasField("union"):
-        yield from _files(scalar.union.value)
-    for each in islice(literal.collection.literals or literal.map.literals.values(), literals.MAX_ITEMS):
-        yield from _files(each)

@@ -24,10 +24,14 @@ from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnav
 MAX_PREVIEW = 32 * 2**20
 MAX_REPORT = 64 * 2**20
 _URL_LIFETIME = dt.timedelta(minutes=5)
+_FRAME_FORMATS = ("parquet", "csv")
 _IMAGES = {"png": "png", "jpg": "jpeg", "jpeg": "jpeg", "gif": "gif", "webp": "webp", "svg": "svg+xml"}
 
 
 class File(TypedDict):
+    """`name` is the path within the folder, and ends with the name under which `url` saves the file."""
+
+    name: str
     uri: str
     size: int
     url: str
@@ -52,13 +56,13 @@ class Files:
         if not found:
             raise Missing(f"{uri} is empty, was deleted, or was never written")
         files: list[File] = []
-        for each in map(self.authorized, found[: query.limit]):
+        for each in map(self.authorized, found[query.start : query.start + query.limit]):
             # A pipe, a broken link or a name that is not UTF-8 does not hide the other files.
             with contextlib.suppress(ObjectMissing, OutsideStorage, UnicodeError):
                 each.encode()
                 await self.viewers.check_download(each)
                 size, url = (await self._storage.head(each)).size, self._links.download_url(each, _URL_LIFETIME)
-                files.append({"uri": each, "size": size, "url": url + "?save"})
+                files.append(_file(each, uri, size, url, query.format))
         return {"files": files, "total": len(found)}
 
     async def content(self, query: FileQuery) -> Response:
@@ -76,6 +80,15 @@ class Files:
         for form in {uri, unquote(uri)}:
             caller().require(Role.VIEWER, self._locations.owner(form) or ALL_PROJECTS, f"reading {uri[:300]}")
         return uri
+
+
+def _file(uri: str, listed: str, size: int, url: str, format: str) -> File:
+    """The SDK names the parts of a data frame `00000` and so on, which no program would open."""
+    own_name = uri.rpartition("/")[2]
+    folder = listed.rstrip("/") + "/"
+    name = uri.removeprefix(folder) if uri.startswith(folder) else own_name
+    extension = f".{format}" if format in _FRAME_FORMATS and "." not in own_name else ""
+    return {"name": name + extension, "uri": uri, "size": size, "url": f"{url}?save{extension}"}
 
 
 async def report(pages: Pages, request: Request) -> Response:

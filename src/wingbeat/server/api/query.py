@@ -152,7 +152,11 @@ class LogQuery(ActionQuery, frozen=True):
 
 
 class FileQuery(ListQuery, frozen=True):
+    """`start` skips so many files of a folder. `format` is that of the value, for files without an extension."""
+
     uri: str = ""
+    start: Position = 0
+    format: str = ""
 
 
 class TriggersQuery(ProjectQuery, frozen=True):
