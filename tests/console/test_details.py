@@ -31,7 +31,7 @@ def test_dragging_selects_a_range_that_stays_selected_on_other_pages(page):
     expect(page.get_by_role("listbox").get_by_role("option", selected=True)).to_have_count(3)
     audit(page, "schedule")
     button(page, "Later").click()
-    page.get_by_role("option", name="Apr 1, 2021, 06:00 UTC+02:00").click()
+    page.get_by_role("option", name="Apr 1, 2021, 06:00 UTC+02:00").click(modifiers=["Control"])
     expect(button(page, "Backfill 4 times")).to_be_enabled()
     button(page, "Clear selection").click()
     expect(button(page, "Backfill selection")).to_be_disabled()
@@ -42,6 +42,7 @@ def test_times_are_selected_by_touch(chromium, flows):
         page.goto(f"{TRIGGER}?until=2021-03-31")
         for number in (2, 30, 31, 30):
             day(page, number).tap()
+            page.get_by_label("Select for a backfill").tap()
         assert day(page, 31).bounding_box()["width"] >= 24
         expect(page.locator("html")).to_have_js_property("scrollWidth", PHONE["width"])
         button(page, "Backfill 2 times").tap()

@@ -62,7 +62,7 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(firefox, fl
     firefox.open(f"{flows.url}{PROJECT.replace('development', 'staging')}/triggers/flows.load/daily?until=2021-03-31")
     firefox.click(day("03-11"))
     firefox.click(day("03-13"), holding="Shift")
-    firefox.click(day("03-12"))
+    firefox.click(day("03-12"), holding="Control")
     firefox.press("ArrowUp", "ArrowRight", "Space")
     firefox.wait("[aria-label='Scheduled time']", "Feb 13, 2021")
     firefox.click("button", "Backfill 3 times")

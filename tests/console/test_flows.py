@@ -72,7 +72,7 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(page, flows
     page.goto(f"{PROJECT}/triggers/flows.load/daily?until=2021-03-31")
     day(page, 10).click()
     day(page, 13).click(modifiers=["Shift"])
-    day(page, 11).click()
+    day(page, 11).click(modifiers=["Control"])
     for key in ("ArrowUp", "Space", "Shift+ArrowRight", "Space"):
         page.keyboard.press(key)
     selected = page.get_by_role("listbox").get_by_role("option", selected=True)

@@ -1,8 +1,8 @@
 import "./schedule.css";
-import { ActionIcon, Button, Group, Text, TextInput } from "@mantine/core";
+import { ActionIcon, Button, Checkbox, Group, Text, TextInput } from "@mantine/core";
 import { keepPreviousData } from "@tanstack/react-query";
 import { ChevronLeft, ChevronRight } from "lucide-react";
-import { useState } from "react";
+import { useState, type ReactNode } from "react";
 import { useResource } from "../api/queries";
 import { useMayRun } from "../api/session";
 import type { ScheduledTime, ScheduleGrid, Trigger } from "../api/types";
@@ -14,7 +14,7 @@ import { Link } from "../ui/links";
 import { Loaded } from "../ui/states";
 import { StartBackfill } from "./StartBackfill";
 import { Swatch, TimeGrid } from "./TimeGrid";
-import { needsBackfill, RESULTS, timeLabel, type Result } from "./times";
+import { canBackfill, needsBackfill, RESULTS, timeLabel, type Result } from "./times";
 
 /** The times of a scheduled trigger by result, from which a runner starts backfills. */
 export function Schedule(trigger: Trigger) {
@@ -83,6 +83,11 @@ function Times({ grid, trigger }: { grid: ScheduleGrid; trigger: Trigger }) {
   const needed = times.filter(needsBackfill).map(({ due }) => due);
   const title = `Backfill ${trigger.name}`;
   const clear = () => setSelected(new Set());
+  function toggle(due: string) {
+    const changed = new Set(selected);
+    if (!changed.delete(due)) changed.add(due);
+    setSelected(changed);
+  }
   return (
     <div className="card schedule">
       <Legend times={times} zone={grid.zone} />
@@ -95,7 +100,15 @@ function Times({ grid, trigger }: { grid: ScheduleGrid; trigger: Trigger }) {
             selected={selected}
             onSelect={mayRun ? setSelected : undefined}
           />
-          <Details {...current} />
+          <Details {...current}>
+            {mayRun && canBackfill(current) && (
+              <Checkbox
+                label="Select for a backfill"
+                checked={selected.has(current.due)}
+                onChange={() => toggle(current.due)}
+              />
+            )}
+          </Details>
         </>
       ) : (
         <Text c="dimmed" ta="center">
@@ -152,7 +165,7 @@ function Legend({ times, zone }: { times: ScheduledTime[]; zone: string }) {
   );
 }
 
-function Details({ due, result, detail, runs }: ScheduledTime) {
+function Details({ due, result, detail, runs, children }: ScheduledTime & { children: ReactNode }) {
   const scope = useScope();
   const { label, meaning } = RESULTS[result];
   return (
@@ -162,6 +175,7 @@ function Details({ due, result, detail, runs }: ScheduledTime) {
         <b>{label}</b>
       </span>
       <time dateTime={due}>{timeLabel(due)}</time>
+      {children}
       {runs.map(({ run, result, backfill }, index) => (
         <div key={index} className="dim">
           {run ? <Link href={pagePath(scope, "runs", run)}>{run}</Link> : result === "queued" ? "Run" : "Pruned run"}{" "}

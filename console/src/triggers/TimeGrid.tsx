@@ -58,7 +58,10 @@ interface Props {
 
 const dueOf = ({ target }: SyntheticEvent) => (target as Element).closest<HTMLElement>("[data-due]")?.dataset.due;
 
-/** A click, a tap or Space toggles a time. Dragging, or Shift with a click or an arrow key, extends that to a range. */
+/**
+ * A click or a tap only shows a time. Space, or a click with Ctrl or Command, toggles it.
+ * Dragging, or Shift with a click or an arrow key, selects a range.
+ */
 export function TimeGrid({ grid, current, onCurrent, selected, onSelect }: Props) {
   const { unit, rows } = grid;
   const times = rows.flatMap((row) => row.times);
@@ -120,12 +123,18 @@ export function TimeGrid({ grid, current, onCurrent, selected, onSelect }: Props
           const due = dueOf(event);
           if (!due || event.button) return;
           beforeDrag.current = selected;
-          press(due, event.shiftKey);
+          if (event.shiftKey || event.ctrlKey || event.metaKey) press(due, event.shiftKey);
+          else {
+            anchor.current = { due, adds: !selected.has(due) };
+            onCurrent(due);
+          }
         }}
         onMouseOver={(event) => {
           const due = dueOf(event);
           if (event.buttons !== 1) beforeDrag.current = undefined;
-          if (due && beforeDrag.current) extend(due, beforeDrag.current);
+          // Until the pointer has reached another time, it may still be a click.
+          const isClick = due === anchor.current?.due && selected === beforeDrag.current;
+          if (due && beforeDrag.current && !isClick) extend(due, beforeDrag.current);
         }}
         onMouseUp={() => (beforeDrag.current = undefined)}
       >

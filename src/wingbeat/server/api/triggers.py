@@ -39,8 +39,8 @@ _IRREGULAR = (
     "GROUP BY task_name, name, outcome"
 )
 _RECENT = (
-    "SELECT run, phase FROM actions WHERE org = ? AND project = ? AND domain = ? AND parent = '' AND task_name = ? "
-    "AND trigger_name = ? ORDER BY created_at DESC LIMIT 5"
+    "SELECT run, phase, created_at FROM actions WHERE org = ? AND project = ? AND domain = ? AND parent = '' "
+    "AND task_name = ? AND trigger_name = ? ORDER BY created_at DESC LIMIT 5"
 )
 
 
@@ -50,7 +50,8 @@ class TriggeredRun(TypedDict):
 
 
 class Trigger(TypedDict):
-    """`recent` has its newest runs, the newest first."""
+    """`recent` has its newest runs, the newest first. `last` is when it was last due or started a run, also in a
+    backfill or by hand."""
 
     task: str
     name: str
@@ -100,7 +101,10 @@ async def triggers(
             found[task, name]["irregular"][outcome] = int(count)
     recent = await db.read(lambda c: {key: c.query(_RECENT, (*query.scope, *key)) for key in found})
     for key, runs in recent.items():
-        found[key]["recent"] = [TriggeredRun(run=run, phase=phase_class(phase)) for run, phase in runs]
+        found[key]["recent"] = [TriggeredRun(run=run, phase=phase_class(phase)) for run, phase, _ in runs]
+        if runs:
+            started = from_micros(runs[0][2])
+            found[key]["last"] = max(started, found[key]["last"] or started)
     return list(found.values())
 
 
