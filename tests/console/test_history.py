@@ -136,3 +136,11 @@ def test_a_rerun_for_another_day_leaves_its_time_failed(page, history):
     rerun("")
     page.goto(f"{PROJECT}/triggers/flows.load/daily?until=2021-03-31")
     expect(day(page, 13)).to_have_accessible_name(re.compile("Succeeded"))
+
+
+def test_runs_are_found_by_any_part_of_their_error_and_every_status_is_a_runs(page):
+    for search in ("rate=5.0", "échec"):
+        page.goto(f"{PROJECT}/runs")
+        page.get_by_label("Search runs").fill(search)
+        expect(page.locator("tbody tr")).to_have_text([re.compile("Failedbad")])
+    expect(page.get_by_label("Status")).not_to_contain_text("Recovered")

@@ -84,9 +84,17 @@ async def test_runs_are_found_by_the_note_that_the_list_shows(served):
     error = ErrorInfo('no "Région" for a=1 \\u0000\0', "KeyError", "USER")
     await served.make.go(await served.make.root("failed"), made.P.FAILED, error=error)
     await served.make.root("aborted", phase=made.P.ABORTED, abort_reason="wrong month")
+    await served.make.root("foreign", phase=made.P.ABORTED, abort_reason="Échec de l'ΟΔΌΣ İß")
     for search, names in {
         'keyerror: NO "Région" for a=1': ["failed"],
         "wrong month": ["aborted"],
+        "a=1": ["failed"],
+        "a=2": [],
+        "RÉGION": ["failed"],
+        "échec de l'οδός": ["foreign"],
+        "ÉCHEC": ["foreign"],
+        "echec": [],
+        "İß": ["foreign"],
         "ValueError: no": [],
         "message": [],
     }.items():
@@ -192,6 +200,25 @@ def test_log_files_are_read_across_blocks_and_pieces(tmp_path, monkeypatch, bloc
         assert scan(start=position + 1) == lines[index + 1 :]
         assert scan(before=position) == lines[:index][::-1]
     assert (scan("äR"), scan("4")) == ([lines[2]], [])
+
+
+async def test_a_search_shows_the_part_of_a_long_line_that_matched(served):
+    served.make.logs.write(await served.make.root(), 1, f"{'x' * 5000}Needle{'y' * 10}")
+    (line,) = (await get(served, "log", run="run-1", search="needle"))["lines"]
+    assert line["text"] == f"…{'x' * 200}Needle{'y' * 10}"
+
+
+async def test_the_files_within_a_value_have_their_places(served):
+    file = {"path": "/data/w.bin", "name": None, "format": ""}
+    model = {"weights": file, "tables": [{"uri": "/data/t", "format": None}], "other": {"path": "/etc"}}
+    uri = await served.make.inputs("in", model=model, parts=[made.file_literal(f"/data/{n}") for n in range(12)])
+    await served.make.root(input_uri=uri)
+    model, parts = (await get(served, "values", run="run-1"))["inputs"]["values"]
+    assert model["files"] == [
+        {"place": "model.weights", "uri": "/data/w.bin", "format": ""},
+        {"place": "model.tables[0]", "uri": "/data/t", "format": "parquet"},
+    ]
+    assert parts["files"][-1] == {"place": "parts[11]", "uri": "/data/11", "format": ""}
 
 
 async def test_the_server_reports_its_version(served):

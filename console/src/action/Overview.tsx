@@ -29,13 +29,15 @@ export function Overview({ action, attempt }: { action: ActionDetailsJson; attem
       placeholderData: keepPreviousData,
     },
   );
-  const error = attempt.errorInfo ?? action.errorInfo;
+  // The action's own error and reason are those of its last attempt.
+  const isLast = (attempt.attempt ?? 0) >= (action.attempts?.at(-1)?.attempt ?? 0);
+  const error = attempt.errorInfo ?? (isLast ? action.errorInfo : undefined);
   const phase = phaseOf(status?.phase);
   return (
     <Loaded query={query}>
       {(why) => (
         <Stack>
-          {why.why && <Notice state={phase === "succeeded" ? "waiting" : phase}>{visible(why.why)}</Notice>}
+          {isLast && why.why && <Notice state={phase === "succeeded" ? "waiting" : phase}>{visible(why.why)}</Notice>}
           {action.condition && <Condition action={action} />}
           {error && <Traceback error={error} />}
           <ActionFacts action={action} why={why} />

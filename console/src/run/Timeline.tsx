@@ -1,5 +1,6 @@
 import "./timeline.css";
 import { Button, Text } from "@mantine/core";
+import { useElementSize, useMergedRef } from "@mantine/hooks";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useCallback, useEffect, useMemo, useRef, useState, type KeyboardEvent } from "react";
 import { useUrlState } from "../lib/location";
@@ -23,6 +24,8 @@ export function Timeline({ tree, critical, matches, searching }: ViewProps & { s
   const [focused, setFocused] = useState(selected);
   const index = useMemo(() => rows.findIndex(({ node }) => node.id === focused), [rows, focused]);
   const scroller = useRef<HTMLDivElement>(null);
+  const size = useElementSize<HTMLDivElement>();
+  const scrollerRef = useMergedRef(scroller, size.ref);
   const list = useVirtualizer({
     count: rows.length,
     getScrollElement: () => scroller.current,
@@ -41,13 +44,14 @@ export function Timeline({ tree, critical, matches, searching }: ViewProps & { s
   const until = Math.max(start + 1, end === Infinity ? now : end);
 
   useEffect(() => setFocused(selected), [selected]);
-  // Scroll when the focus moves, but not when live updates shift the focused row.
+  // Scroll when the focus moves or a banner takes some of the height, but not when live updates shift the focused row.
+  const target = `${focused} ${size.height}`;
   const scrolledTo = useRef("");
   useEffect(() => {
-    if (index < 0 || scrolledTo.current === focused) return;
-    scrolledTo.current = focused;
+    if (index < 0 || scrolledTo.current === target) return;
+    scrolledTo.current = target;
     list.scrollToIndex(index);
-  }, [focused, index, list]);
+  }, [target, index, list]);
 
   const activate = useCallback(
     ({ node, open }: Row) => {
@@ -92,7 +96,7 @@ export function Timeline({ tree, critical, matches, searching }: ViewProps & { s
         )}
       </Axis>
       <div
-        ref={scroller}
+        ref={scrollerRef}
         className="timeline"
         role="tree"
         aria-label="Actions"

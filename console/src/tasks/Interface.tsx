@@ -22,7 +22,6 @@ function Variables({ title, variables = [] }: VariableMapJson & { title: string 
     <Section title={title}>
       <DataTable
         rows={variables}
-        maxHeight={240}
         empty={<Empty title="None" />}
         columns={[
           ["Name", ({ key }) => key],
