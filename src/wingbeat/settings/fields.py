@@ -268,7 +268,7 @@ class MachineFields:
         "docker and sandbox that works; host: run the command directly, without isolation.",
     )
     preload: Names = Field(
-        (), description="Modules to import in every zygote. They must not start threads. See also `auto_preload`."
+        (), description="Modules to import in every fork server. They must not start threads. See also `auto_preload`."
     )
     auto_preload: bool = Field(
         True,
@@ -277,7 +277,7 @@ class MachineFields:
     )
     preload_libraries: Literal["all", "tested"] = Field(
         "tested",
-        description="Which libraries `auto_preload` covers: `all` that pass a trial import, or only those `tested` "
+        description="Which libraries `auto_preload` covers: `all` that pass a test import, or only those `tested` "
         "with Wingbeat.",
     )
     pass_env: Names = Field(
