@@ -6,6 +6,10 @@ strict: true
 hooks: [scripts/site_hooks.py]
 watch: [CHANGELOG.md, benchmarks/README.md]
 
+not_in_nav: |
+  /decisions/
+  /development/
+
 validation:
   omitted_files: warn
   absolute_links: warn

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 from manual.pages import LINK, Pages
 
@@ -19,23 +18,13 @@ def navigation(pages: Pages) -> list[Entry]:
             continue
         entries: list[Entry] = []
         for item in body.split("\n- "):
-            listed = _listed(pages, pages.docs, item)
+            listed = _listed(pages, item)
             group = re.match(r"\*\*(.+?):\*\*", item)
             entries += [{group[1]: listed}] if group else listed
         tabs.append({title: entries})
     return tabs
 
 
-def _listed(pages: Pages, folder: Path, text: str) -> list[Entry]:
-    """The pages that `text` links to. The index of a subfolder brings its own pages."""
-    entries: list[Entry] = []
-    for link in LINK.finditer(text):
-        if link["anchor"]:
-            continue
-        file = (folder / link["path"]).resolve()
-        if file.name == "README.md" and file.parent.parent == folder:
-            below = _listed(pages, file.parent, file.read_text())
-            entries.append({link["text"].capitalize(): [pages.address(file), *below]})
-        else:
-            entries.append(pages.address(file))
-    return entries
+def _listed(pages: Pages, text: str) -> list[Entry]:
+    """The pages that `text` links to."""
+    return [pages.address((pages.docs / link["path"]).resolve()) for link in LINK.finditer(text) if not link["anchor"]]

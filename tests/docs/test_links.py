@@ -63,7 +63,7 @@ def test_documentation_paths_in_messages_and_comments_resolve() -> None:
 
 
 def test_every_page_is_in_an_index() -> None:
-    indexes = list((ROOT / "docs").rglob("README.md"))
+    indexes = [*(ROOT / "docs").rglob("README.md"), ROOT / "CONTRIBUTING.md"]
     listed = {(index.parent / link.partition("#")[0]).resolve() for index in indexes for link in links(index)}
     assert [
         page for page in (ROOT / "docs").rglob("*.md") if page not in indexes and page.resolve() not in listed

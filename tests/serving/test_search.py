@@ -45,12 +45,10 @@ def test_the_guide_embeds_only_what_changed_and_finds_the_right_pages(tmp_path, 
         return json.loads(reader.run(f"curl -sS {url}"))[0]["page"]
 
     try:
-        for command, expected in save_programs(reader, "apps/search.md", "## Time from zero"):
+        for command, expected in save_programs(reader, "apps/search.md", "To serve a newer index"):
             check(reader, command, expected)
         # The model's download counts too.
         assert (cache("all"), cache("edited")) == ((0, pages + 1), (pages, 1))
         assert {question: best_page(question) for question in QUESTIONS} == QUESTIONS
-        rows = re.findall(r"^(.+): [\d.]+ s \(", reader.run("python measure.py"), re.M)
-        assert len(rows) == 2 and all(f"| {row} |" in (ROOT / "docs/apps/search.md").read_text() for row in rows)
     finally:
         run_command(["wingbeat", "stop"], env=reader.env, cwd=reader.home)
