@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Literal, NotRequired, TypedDict
 
 import msgspec
@@ -33,10 +33,7 @@ STATES = {
 """The SQL conditions for unfinished actions."""
 _PROJECT = "org = ? AND project = ?"
 LIVE = f"phase IN ({', '.join(str(int(phase)) for phase in ActionPhase if not phase.terminal)})"
-_OF_LIVE_RUNS = (
-    "(org, project, domain, run) IN "
-    f"(SELECT org, project, domain, run FROM actions WHERE {_PROJECT} AND parent = '' AND {LIVE})"
-)
+_NEXT_DOMAIN = f"SELECT MIN(domain) FROM actions WHERE {_PROJECT} AND domain > ?"
 
 
 class ActionList(TypedDict):
@@ -100,7 +97,7 @@ async def capacity(
     run_limits: Mapping[str, RunLimit] | None = None,
     settings: Mapping[str, QueueSettings] | None = None,
 ) -> Capacity:
-    running, waiting, paused, suspended = await db.read(lambda c: [_actions(c, query, state) for state in STATES])
+    running, waiting, paused, suspended = await db.read(lambda c: _actions_by_state(c, query))
     members = await _members(store, query, queues) if queues else Counter()
     result: Capacity = {"running": running, "waiting": waiting, "paused": paused, "suspended": suspended, "queues": []}
     for name, (limit, priority) in queues.items():
@@ -143,11 +140,23 @@ def _holders(budget: Budget) -> list[Holder]:
     return sorted(found, key=lambda each: (each["used"].gpus, each["used"].memory, each["used"].cpus), reverse=True)
 
 
-def _actions(c: Connection, query: ListQuery, state: str) -> ActionList:
-    source = f"actions WHERE {_OF_LIVE_RUNS} AND {STATES[state]}"
+def _actions_by_state(c: Connection, query: ListQuery) -> list[ActionList]:
+    """The domains are named, because the index of runs by phase begins with them."""
     project = query.scope[:2]
-    oldest = c.query(f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT ?", (*project, query.limit))
-    total = c.query(f"SELECT COUNT(*) FROM {source}", project)[0][0]
+    domains = [query.domain]
+    domain = ""
+    while domain := c.query(_NEXT_DOMAIN, (*project, domain))[0][0]:
+        domains.append(domain)
+    runs = f"{_PROJECT} AND domain IN ({', '.join('?' * len(domains))}) AND parent = '' AND {LIVE}"
+    of_live_runs = f"(org, project, domain, run) IN (SELECT org, project, domain, run FROM actions WHERE {runs})"
+    params = (*project, *domains)
+    return [_actions(c, f"{of_live_runs} AND {state}", params, query.limit) for state in STATES.values()]
+
+
+def _actions(c: Connection, condition: str, params: Sequence[str], limit: int) -> ActionList:
+    source = f"actions WHERE {condition}"
+    oldest = c.query(f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT ?", (*params, limit))
+    total = c.query(f"SELECT COUNT(*) FROM {source}", params)[0][0]
     return {"total": total, "actions": [summary(rows.to_record(row)) for row in oldest]}
 
 

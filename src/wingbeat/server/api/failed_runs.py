@@ -50,8 +50,9 @@ def failed_runs(
 ) -> FailedRunPage:
     """Of the runs that meet the SQL condition. A recovery that has failed too takes the place of the earlier run."""
     found = failures.newest_first(c, condition, params)
-    if query.unrecovered and found:
-        later = later_runs(c, condition, params, since=found[-1].created)
+    if query.unrecovered:
+        oldest = {(each.id.org, each.id.project, each.id.domain): each.created for each in found}
+        later = (each for scope, since in oldest.items() for each in later_runs(c, scope, since=since))
         handled = {each.follows for each in later if each.phase != "aborted" and not is_for_another_time(each.spec)}
         found = [each for each in found if each.id.run_id not in handled]
     groups = by_error(found, apart=lambda each: f"{each.id.project}/{each.id.domain}/{each.task} ")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple, TypedDict
+from collections.abc import Iterator
+from typing import NamedTuple, TypedDict
 
 from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.task.run_pb2 import RunSpec
@@ -19,6 +19,9 @@ from wingbeat.server.api.query import ActionQuery
 
 MAX_SHOWN = 20
 _RUNS_PER_READ = 1000
+_UNSCHEDULED = (
+    f"org = ? AND project = ? AND domain = ? AND parent = '' AND source <> {RunSource.RUN_SOURCE_SCHEDULE_TRIGGER}"
+)
 _RELATIONS = (RelationType.RELATION_TYPE_RECOVER, RelationType.RELATION_TYPE_RERUN)
 
 
@@ -37,22 +40,22 @@ class LaterRun(NamedTuple):
     follows: RunId
 
 
-def later_runs(c: Connection, condition: str, params: Sequence[Any], *, since: int) -> Iterator[LaterRun]:
-    """The recoveries and reruns that meet the SQL condition and were created `since` a time, the oldest first."""
-    where = (
-        f"{condition} AND parent = '' AND created_at >= {since} AND source <> {RunSource.RUN_SOURCE_SCHEDULE_TRIGGER}"
-    )
-    keys = [SortKey("created_at", int), SortKey("run"), SortKey("domain"), SortKey("project")]
+def later_runs(c: Connection, scope: tuple[str, str, str], *, since: int) -> Iterator[LaterRun]:
+    """The recoveries and reruns of a project and domain that were created `since` a time, the oldest first."""
+    _, project, domain = scope
+    keys = [SortKey("created_at", int), SortKey("run")]
     token = ""
     while True:
+        # Given two lower bounds, SQLite may start each page's scan at the earlier one.
+        where = _UNSCHEDULED if token else f"{_UNSCHEDULED} AND created_at >= {since}"
         page = Page(keys, _RUNS_PER_READ, token)
-        found, token = page.read(c, "org, project, domain, run, task_name, phase, run_spec", "actions", where, params)
-        for org, project, domain, run, task, phase, stored in found:
+        found, token = page.read(c, "run, task_name, phase, run_spec", "actions", where, scope)
+        for run, task, phase, stored in found:
             spec = RunSpec.FromString(bytes(stored))
             kind, named = spec.relation.relation_type, spec.relation.related_to
             if kind not in _RELATIONS or (named.project or project, named.domain or domain) != (project, domain):
                 continue
-            earlier = RunId(org, project, domain, named.name)
+            earlier = RunId(*scope, named.name)
             if kind == RelationType.RELATION_TYPE_RECOVER or _has_root_task(c, earlier, task):
                 yield LaterRun(run, words.phase_class(phase), spec, earlier)
         if not token:
@@ -70,7 +73,7 @@ async def follow_ups_of(db: Database, query: ActionQuery) -> list[FollowUp]:
     root = await Records(db).get(run.action(ROOT_ACTION))
 
     def read(c: Connection) -> list[FollowUp]:
-        later = later_runs(c, "org = ? AND project = ? AND domain = ?", query.scope, since=to_micros(root.created_at))
+        later = later_runs(c, query.scope, since=to_micros(root.created_at))
         return [_follow_up(each) for each in later if each.follows == run][-MAX_SHOWN:]
 
     return await db.read(read)
