@@ -2,6 +2,7 @@
 
 import re
 
+import httpx
 import pytest
 from playwright.sync_api import expect
 from tests.support.waiting import until
@@ -105,3 +106,12 @@ def test_a_trigger_that_has_started_a_run_has_fired(page, flows):
     flows.wingbeat("backfill", "daily", "--domain", "production", "--from", "2021-03-01", "--to", "2021-03-01")
     page.goto(f"{PROJECT.replace('development', 'production')}/triggers")
     expect(table_row(page, "daily")).to_contain_text(re.compile("just now|min ago"))
+
+
+def test_a_hit_late_in_a_long_line_of_an_app_is_found(page, flows):
+    flows.flyte("serve", "web.py", "env")
+    (app,) = httpx.post(f"{flows.url}/wingbeat/apps/list").json()
+    httpx.get(f"{app['url']}/?{'x' * 5000}needle", timeout=60).raise_for_status()
+    page.goto(f"{PROJECT}/apps/web")
+    page.get_by_label("Search recent lines").fill("needle")
+    expect(page.get_by_role("log").locator("mark")).to_have_text("needle")

@@ -1,5 +1,6 @@
 import { Group, NativeSelect, Stack } from "@mantine/core";
 import { useInputState } from "@mantine/hooks";
+import { keepPreviousData } from "@tanstack/react-query";
 import { useState } from "react";
 import { LIVE_MS, useResource } from "../api/queries";
 import { contains } from "../lib/format";
@@ -11,7 +12,11 @@ export function AppLog({ name }: { name: string }) {
   const [search, setSearch] = useState("");
   const [replica, setReplica] = useInputState("");
   const [pinned, setPinned] = useState(true);
-  const query = useResource("app-log", { name, limit: 1000 }, { refetchInterval: pinned && 2 * LIVE_MS });
+  const query = useResource(
+    "app-log",
+    { name, search, limit: 1000 },
+    { refetchInterval: pinned && 2 * LIVE_MS, placeholderData: keepPreviousData },
+  );
   const replicas = new Set([...(query.data ?? []).map((line) => line.replica), replica].filter(Boolean));
   return (
     <Stack className="card" h={320} gap={0}>

@@ -134,7 +134,7 @@ class AppMonitor:
 
     async def log(self, query: AppQuery) -> list[AppLogLine]:
         return [
-            {"at": line.at, "system": line.system, "replica": line.replica, **line_text(line.text)}
+            {"at": line.at, "system": line.system, "replica": line.replica, **line_text(line.text, query.search)}
             for line in await self._apps.tail(AppId(*query.scope, query.name), query.limit)
         ]
 

@@ -178,4 +178,7 @@ class ScheduleQuery(ProjectQuery, frozen=True, kw_only=True):
 
 
 class AppQuery(ListQuery, frozen=True):
+    """Of a long line of the log, the response has the part in which `search` occurs."""
+
     name: str = ""
+    search: str = ""
