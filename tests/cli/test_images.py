@@ -96,10 +96,10 @@ def test_freeze_prints_the_packages_of_an_image_also_after_its_removal(cli: Cli,
     assert "no record of its packages" in cli("images", "freeze", "flyte:new").err
 
 
-def test_prune_warns_if_it_cannot_read_the_database(cli: Cli, store: EnvironmentStore) -> None:
+def test_prune_refuses_if_it_cannot_read_the_database(cli: Cli, store: EnvironmentStore) -> None:
     (cli.data / "wingbeat.db").write_text("This is not a database." * 100)
-    pruned = cli("images", "prune", "--yes")
-    assert "Removed 1" in pruned.out and "waiting runs may lose their images" in pruned.err
+    refused = cli("images", "prune", "--yes")
+    assert refused.code == 1 and "nothing was removed" in refused.err and store.get(OLD)
 
 
 def test_without_any_the_command_says_how_one_comes_to_be(cli: Cli) -> None:

@@ -237,8 +237,10 @@ def _needed(settings: Settings) -> Callable[[EnvironmentInfo], bool]:
         with connect(settings.database_location) as tables:
             return named_by(needed_images(tables.session) if tables.applied() else ())
     except (BackupError, CliError, DatabaseUnavailable) as error:
-        echo(f"Warning: cannot read the database, so waiting runs may lose their images: {error}", err=True)
-        return named_by(())
+        message = (
+            f"nothing was removed, because the database, which says what waiting runs need, is unreadable: {error}"
+        )
+        raise CliError(message, command("wingbeat", "doctor")) from None
 
 
 def _facts(info: EnvironmentInfo) -> dict[str, Any]:
