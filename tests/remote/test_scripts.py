@@ -1,5 +1,6 @@
 """With the client plugin, a script sees of its runs what `wingbeat run` shows."""
 
+import re
 import shutil
 import sys
 from pathlib import Path
@@ -57,10 +58,10 @@ def test_runs_that_are_awaited_together_each_show_their_ending(script):
     assert done.err.count("Failed first: divide") == 1 and done.err.count("Run ") - done.err.count("/runs/") == 2
 
 
-def test_an_argument_that_the_task_lacks_is_named(script):
-    warnings = [line for line in script("arguments").err.splitlines() if "no parameter `bye`" in line]
-    assert all(line.endswith("did you mean `by`?") for line in warnings)
-    assert [line.partition(" ")[0] for line in warnings if " | " not in line] == ["Warning:", "misspelt:", "Warning:"]
+def test_an_argument_that_the_sdk_would_drop_is_refused(script):
+    at_start, twice, local, in_a_task = re.findall(r"(?m)^refused: (.*)", script("arguments").out)
+    assert "two values for its parameter `x`" in twice
+    assert all("no parameter `bye`; did you mean `by`?" in line for line in (at_start, local, in_a_task))
 
 
 def test_a_task_that_waits_for_a_run_does_not_copy_its_output(script):

@@ -59,9 +59,19 @@ def together():
 
 
 def arguments():
-    flyte.run(main, bye=2)
-    flyte.run(misspelt).wait()
-    flyte.with_runcontext(mode="local").run(misspelt)
+    local = flyte.with_runcontext(mode="local")
+    for start in (
+        lambda: flyte.run(main, bye=2),
+        lambda: flyte.run(divide, 6, x=3),
+        lambda: local.run(misspelt),
+    ):
+        try:
+            start()
+        except Exception as error:
+            print("refused:", error)
+    run = flyte.run(misspelt)
+    run.wait()
+    print("refused:", run.details().action_details.error_info.message.splitlines()[0])
 
 
 def nested():

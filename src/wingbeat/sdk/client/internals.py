@@ -141,7 +141,7 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
     ),
     "client notes on new runs": (
         starts.NEEDS,
-        "a script gets no plan of a recovery, and no warning of an ignored argument or an unused server",
+        "a script gets no plan of a recovery, and no warning of an unused server",
     ),
     "client uploads in blocks": (
         (

@@ -1,20 +1,18 @@
-"""What the client plugin says when a run starts: ignored arguments, an unused server, and a recovery's plan."""
+"""What the client plugin says when a run starts: an unused server, and a recovery's plan."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import copy
 import functools
 import sys
 import traceback
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from importlib import import_module
 from typing import Any
 
 from ..needs import installed, replace, unmet
 from ..recovery_keys import LABEL_COMMIT, LABEL_RECOVER_FROM
-from ..runtime.deferred import after_import
 from ..text.terminal_text import safe
 from . import requirements
 from .git_commit import commit_of
@@ -31,7 +29,6 @@ NEEDS = (
     "def flyte.config._reader:resolve_config_path",
 )
 CREATE_RUN = "async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run"
-_LOCAL_CALL = "async flyte._internal.controllers._local_controller:LocalController.submit"
 _ANNOTATIONS = "attribute flyte._run:_Runner._annotations"
 _LABELS = "attribute flyte._run:_Runner._labels"
 OWN_PLAN = "recovery plan of a command"
@@ -49,20 +46,6 @@ def install() -> None:
     # The SDK loads this plugin during that call, unless a task's definition has made it do so before.
     if any(frame.f_code.co_name == "init_from_config" for frame, _ in traceback.walk_stack(None)):
         installed().add(_SEARCHED)
-    after_import("flyte._internal.controllers._local_controller", _observe_local_calls)
-
-
-def _observe_local_calls() -> None:
-    def wrap(submit: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
-        @functools.wraps(submit)
-        async def checked(controller: Any, task: Any, /, *args: Any, **kwargs: Any) -> Any:
-            _warn_of_arguments(task, kwargs)
-            return await submit(controller, task, *args, **kwargs)
-
-        return checked
-
-    if not unmet((_LOCAL_CALL,)):
-        replace(_LOCAL_CALL, wrap)
 
 
 def _noting_mode(create: Callable[..., None]) -> Callable[..., None]:
@@ -86,7 +69,6 @@ def _noting_search(init: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitab
 def _observed(start: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
     @functools.wraps(start)
     async def run(runner: Any, task: Any, *args: Any, **kwargs: Any) -> Any:
-        _warn_of_arguments(await _fetched(task) if kwargs else task, kwargs)
         if runner._mode == "local" and not getattr(runner, "_wingbeat_has_chosen_mode", True):
             _mention_unused_server()
         is_recovery = LABEL_RECOVER_FROM in (getattr(runner, "_labels", None) or ())
@@ -129,22 +111,6 @@ def hidden_reason(error: BaseException) -> str:
     if getattr(error, "code", "") != "SystemUnavailableError":
         return ""
     return str(getattr(error.__cause__, "message", ""))
-
-
-async def _fetched(task: Any) -> Any:
-    """The SDK keeps the details of a deployed task, so this adds no request. It also reports a failure."""
-    if type(task).__name__ == "LazyEntity":
-        with contextlib.suppress(Exception):
-            return await task.fetch.aio()
-        return None
-    return task
-
-
-def _warn_of_arguments(task: Any, names: Iterable[str]) -> None:
-    from ..runtime.arguments import ignored_arguments
-
-    for warning in ignored_arguments(task, names):
-        _say_once(f"Warning: {warning}")
 
 
 def _mention_unused_server() -> None:

@@ -20,7 +20,6 @@ from typing import Any, NamedTuple
 
 from ..guards import SdkIncompatible, install_or_refuse, refusal, refuse_calls
 from ..needs import replace, replace_coroutine, unmet
-from ..runtime.arguments import ignored_arguments
 from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
 from ..runtime.call_specs import install as install_call_specs
 from ..runtime.dependencies import install as install_dependencies
@@ -188,8 +187,6 @@ async def call_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any
     if (branch := current()) is None:
         return await original(controller, *args, **kwargs)
     task = args[1] if isinstance(args[0], int) else args[0]  # Older SDKs pass a sequence number first.
-    for warning in ignored_arguments(task, kwargs):
-        branch.launch.differences.notify(warning)
     async with branch.launch.enter(branch, f"task {task.name}", "", _variables_of(task)) as call:
         call.arguments = args, kwargs
         call.short_name = _short_name_of(task)

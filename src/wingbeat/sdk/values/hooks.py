@@ -16,6 +16,7 @@ from ..needs import replace, replace_coroutine, unmet
 from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
 from ..runtime.deferred import after_import
 from ..runtime.output_masking import install as mask_output
+from .arguments import check_arguments
 from .deployed import keeping_schema, real_class, with_any_items
 from .enum_names import with_members
 from .fields import is_model
@@ -25,6 +26,7 @@ from .sending import ENGINE, encode
 from .unset import restore_unset
 
 FEATURE = "values as they were sent"
+_BINDER = "def flyte.models:NativeInterface.convert_to_kwargs"
 _MODEL_READER = f"def {ENGINE}:PydanticTransformer.from_binary_idl(binary_idl_object,expected_python_type)"
 _MODEL_IN_WRAPPER = "def flyte.types._tuple_dict:PydanticWrappingTransformer._convert_value_for_pydantic(value)"
 _WRAPPER_READER = "async flyte.types._tuple_dict:PydanticWrappingTransformer.to_python_value(lv)"
@@ -110,6 +112,16 @@ async def _read_models(original: Any, transformer: Any, lv: Any, *args: Any, **k
     return value
 
 
+def _checking_arguments(original: Any) -> Any:
+    @functools.wraps(original)
+    def convert_to_kwargs(interface: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if kwargs and not _is_unchecked.get() and not _is_legacy():
+            check_arguments(list(interface.inputs), len(args), kwargs)
+        return original(interface, *args, **kwargs)
+
+    return convert_to_kwargs
+
+
 def _reading_names(original: Any) -> Any:
     """A sender without these hooks stores a field under its name, and a model with an alias would ignore it."""
 
@@ -152,6 +164,7 @@ _HOOKS: dict[str, Callable[..., Any]] = {
 }
 NEEDS = (
     *_HOOKS,
+    _BINDER,
     _MODEL_READER,
     *(f"def {ENGINE}:{name}" for name in ("_are_types_castable", "_walk_enum_fields", "get_underlying_type")),
     *(
@@ -170,6 +183,7 @@ def _leave_trace_inputs(need: str) -> None:
 def install() -> None:
     for need, hook in _HOOKS.items():
         replace_coroutine(need, hook)
+    replace(_BINDER, _checking_arguments)
     for need, wrap in _GUESSES.items():
         if not unmet((need,)):  # Not every version of the SDK guesses in this way.
             replace(need, wrap)
