@@ -47,7 +47,9 @@ class Expected:
         if command == "deploy":
             self._add(argument)
         elif command == "rollback":
+            was_running = self.running
             self._add("good", self.versions[argument])
+            self.running = was_running
             self.split = {}
         elif command == "split":
             self.split = dict([argument])

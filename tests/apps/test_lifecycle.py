@@ -171,6 +171,18 @@ async def test_a_rollback_is_a_new_revision_with_the_old_spec(serving, make):
     assert active.spec.container.env[0].value == "ada"
 
 
+async def test_a_rollback_leaves_a_stopped_app_stopped(serving, make):
+    lifecycle, app = serving.serving.lifecycle, serving.id("web")
+    for number, greeting in enumerate(("ada", "bob"), 1):
+        await serving.deploy("web", make.spec(greeting=greeting))
+        await serving.until("web", ACTIVE, revision=number)
+    await lifecycle.stop(app)
+    record = await lifecycle.roll_back(app)
+    assert (record.revision, record.running) == (3, False)
+    await lifecycle.start(app)
+    assert (await serving.until("web", ACTIVE, revision=3)).spec.container.env[0].value == "ada"
+
+
 @pytest.mark.every_back_end
 async def test_a_deleted_app_is_gone_and_deleting_it_again_says_so(serving, make):
     await serving.deploy("web")

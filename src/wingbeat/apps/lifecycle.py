@@ -44,7 +44,8 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     expected: int = 0
     """The revision that this was made from; 0 does not say. Another one there is an error."""
-    running: bool = True
+    running: bool | None = True
+    """None keeps a stopped app stopped, and a running one running."""
     takes_all: bool = False
     """All requests go to it, whatever was said before about who gets them."""
 
@@ -98,7 +99,12 @@ class Lifecycle:
         old = records.find(c, app)
         if old is not None and old.deleting:
             raise NotNow(f"the app {app.name!r} is still being deleted; deploy it again in a moment")
-        if wanted.running:
+        running = wanted.running
+        if running is None:
+            if old is None:
+                raise missing_app(app)
+            running = old.running
+        if running:
             self._admit(c, app, made.spec)
         if wanted.expected:
             if old is None:
@@ -119,13 +125,13 @@ class Lifecycle:
             traffic = tuple(msgspec.structs.replace(share, percent=0) for share in traffic if share.tag)
         more = self._more(made, label, traffic)
         addresses.claim_more(c, app, label, more, free_before=free_before, at=to_micros(at))
-        failed = old is not None and old.status == S.DEPLOYMENT_STATUS_FAILED and wanted.running
+        failed = old is not None and old.status == S.DEPLOYMENT_STATUS_FAILED and running
         changed = old is None or old.deployment_id != made.deployment_id or failed
         if old is not None and changed:
             number += 1
         self._check_gpus(c, made, {share.revision for share in traffic} - {number})
         told = None
-        if not wanted.running:
+        if not running:
             told = _stopped(app)
         elif changed or (old is not None and not old.running):
             told = STARTING
@@ -138,7 +144,7 @@ class Lifecycle:
         record = AppRecord(
             id=app,
             label=label,
-            running=wanted.running,
+            running=running,
             revision=number,
             deployment_id=made.deployment_id,
             spec=made.spec,
@@ -149,7 +155,7 @@ class Lifecycle:
             updated_at=at,
             started_at=at if told is STARTING else old.started_at if old else None,
             traffic=traffic,
-            restart=old.restart if old and wanted.running else 0,
+            restart=old.restart if old and running else 0,
             restart_failure=old.restart_failure if old and not told else "",
             issued=old.issued if old else to_micros(at),
             revoked_before=old.revoked_before if old else to_micros(at),
@@ -294,8 +300,8 @@ class Lifecycle:
         return lambda: asyncio.gather(*(self._reconciler.settle(record.id) for record in running))
 
     async def roll_back(self, app: AppId, to: int = 0) -> AppRecord:
-        """A new revision that is like an old one: number `to`, or the last before the newest that has served. Raises
-        Missing, InvalidRequest."""
+        """A new revision that is like an old one: number `to`, or the last before the newest that has served. A
+        stopped app stays stopped. Raises Missing, InvalidRequest."""
         record = await self.get(app)
         kept = {old.number: old for old in await self.revisions(app)}
         if not to:
@@ -310,9 +316,8 @@ class Lifecycle:
             there = ", ".join(str(number) for number in sorted(kept))
             raise InvalidRequest(f"the app {app.name!r} has no revision {to} to roll back to; available: {there}")
         spec, meta = specs.parse(kept[to].spec), specs.parse_meta(kept[to].meta)
-        return await self.deploy(
-            Deployment(app=app, spec=spec, meta=meta, reason=f"rolled back to revision {to}", takes_all=True)
-        )
+        reason = f"rolled back to revision {to}"
+        return await self.deploy(Deployment(app=app, spec=spec, meta=meta, reason=reason, running=None, takes_all=True))
 
     def _today(self, old: RevisionRecord, app: AppId) -> str:
         """What an old revision would be under the settings of now: those may be all that has changed since."""
