@@ -56,6 +56,7 @@ from wingbeat.server.web.dependencies import Dependencies
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import Check, health_pages
 from wingbeat.server.web.http import HttpServer
+from wingbeat.server.web.idempotency import Idempotency
 from wingbeat.server.web.metrics import DISK_FREE, publish
 from wingbeat.server.web.routing import with_filter
 from wingbeat.server.web.steps import with_step_stream
@@ -280,6 +281,8 @@ class Assembly(ABC):
             application = self.access.application(services, [*health, *pages], remove_user, self._reserve.make_room)
         else:
             application = Application(with_step_stream(services), [*health, *pages])
+        if self.has_control_plane:
+            application.idempotency = Idempotency(self.database, self.control.vault.derive("idempotency keys"))
         publish(lambda: self.controller, application, REGISTRY)
         http = HttpServer(
             application,

@@ -38,6 +38,7 @@ from wingbeat.server.web.asgi import (
     respond_error,
 )
 from wingbeat.server.web.gate import Gate
+from wingbeat.server.web.idempotency import Idempotency
 from wingbeat.server.web.routing import Router
 
 Dispatch = Callable[[Principal, Scope, Receive, Send], Awaitable[None]]
@@ -92,6 +93,7 @@ class Application:
         self._router = Router(pages)
         self._max_body = max_body
         self.gate: Gate | None = None
+        self.idempotency: Idempotency | None = None
         self._requests: dict[asyncio.Task[Any], bool] = {}
         """Requests being served, and whether each is in the middle of a streamed answer."""
 
@@ -130,8 +132,9 @@ class Application:
                 current_limit.set(limit)
                 if path == STEPS_PATH:  # It limits each message instead.
                     limit = sys.maxsize
-                with reading(_is_for_viewers(RPC_RULES.get(path)) and not path.endswith(_READS_OF_RUNS)):
-                    return await self._serve(service, scope, receive, send, limit)
+                rule = RPC_RULES.get(path)
+                with reading(_is_for_viewers(rule) and not path.endswith(_READS_OF_RUNS)):
+                    return await self._serve(service, rule, scope, receive, send, limit)
             if path.startswith("/flyteidl2."):
                 message = f"this server does not implement {path[1:].partition('/')[0][:200]}"
                 return await refuse(scope, receive, send, 501, Code.UNIMPLEMENTED, message)
@@ -140,10 +143,12 @@ class Application:
                     # A handler may respond without reading the body; see `refuse`.
                     _, receive = await buffered(receive, endpoint.route.upload_limit or MAX_BUFFERED)
                 with reading(_is_for_viewers(endpoint.route.rule)):
-                    return await self._serve(endpoint, scope, receive, send, self._max_body)
+                    return await self._serve(endpoint, endpoint.route.rule, scope, receive, send, self._max_body)
         return await refuse(scope, receive, send, 404, Code.NOT_FOUND, f"path not found: {path[:200]}")
 
-    async def _serve(self, app: Any, scope: Scope, receive: Receive, send: Send, limit: int) -> None:
+    async def _serve(self, app: Any, rule: Rule | None, scope: Scope, receive: Receive, send: Send, limit: int) -> None:
+        if self.idempotency and rule and rule.changes:
+            app = self.idempotency.wrap(app, scope)
         task = asyncio.current_task()
         assert task is not None
         self._requests[task] = False
