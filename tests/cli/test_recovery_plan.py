@@ -49,7 +49,7 @@ def test_a_dry_run_creates_no_run_and_the_recovery_follows_its_plan(project, run
         "  Run extract: `ROWS` changed",
         "    To reuse anyway: --reuse extract",
         "  Run only if `extract` does: total",
-        "  Note: reused calls do not read or write outside data again; to repeat one, add --rerun TASK",
+        "  Note: reused calls do not read or write outside data again; on the command line, --rerun TASK repeats one",
     ]
     assert len(json.loads(project.shell("wingbeat runs --search rows -o json").out)) == 1
     done = run("--recover rows --name rows-again", call, edited)

@@ -43,8 +43,8 @@ def resolve_trigger(c: Connection, scope: tuple[str, str, str], name: str) -> Ke
 def times_in_range(c: Connection, key: Key, start: str, end: str, now: dt.datetime) -> list[dt.datetime]:
     """From `start` to `end` inclusive, but not after `now`. Raises InvalidRequest."""
     schedule = current_schedule(c, key)
-    first = parse_time("--from", start, zone_of(schedule), dt.time.min)
-    last = parse_time("--to", end, zone_of(schedule), dt.time.max) if end else now
+    first = parse_time("the start", start, zone_of(schedule), dt.time.min)
+    last = parse_time("the end", end, zone_of(schedule), dt.time.max) if end else now
     if first > last:
         raise InvalidRequest(f"the range starts at {start}, after its end ({end or 'now'}); correct one of them")
     times = list(islice(backfill_times(schedule, first, min(last, now)), MAX_TIMES + 1))
@@ -53,7 +53,7 @@ def times_in_range(c: Connection, key: Key, start: str, end: str, now: dt.dateti
     if len(times) > MAX_TIMES:
         raise InvalidRequest(
             f"trigger {key[4]!r} has more than {MAX_TIMES} times in this range, which is the limit of a backfill; "
-            f"end it with --to {times[-2].isoformat()}"
+            f"end it at {times[-2].isoformat()}"
         )
     return times
 
@@ -82,7 +82,7 @@ def succeeded_times(c: Connection, key: Key, first: dt.datetime, last: dt.dateti
     return {first + (due - since) // interval * interval for due, run in runs if run.result == "succeeded"}
 
 
-def parse_time(option: str, text: str, zone: dt.tzinfo, time_of_day: dt.time) -> dt.datetime:
+def parse_time(label: str, text: str, zone: dt.tzinfo, time_of_day: dt.time) -> dt.datetime:
     """A date means that day's `time_of_day`. Without an offset, the time is in `zone`."""
     with contextlib.suppress(ValueError, OverflowError):
         try:
@@ -91,4 +91,4 @@ def parse_time(option: str, text: str, zone: dt.tzinfo, time_of_day: dt.time) ->
             moment = dt.datetime.fromisoformat(text.strip())
         if moment.year >= 1970:
             return moment.replace(tzinfo=moment.tzinfo or zone).astimezone(dt.UTC)
-    raise InvalidRequest(f"{option} {text[:60]!r} is not a date since 1970; write 2026-01-31 or 2026-01-31T06:00")
+    raise InvalidRequest(f"{label} {text[:60]!r} is not a date since 1970; write 2026-01-31 or 2026-01-31T06:00")

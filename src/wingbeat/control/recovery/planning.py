@@ -31,7 +31,7 @@ from wingbeat.sdk.replay.contract import ALL_UP_TO, MODE_VARIABLE
 CHECKED_CALLS = 100
 """Of one task, whose stored files the plan checks. The recovery checks all."""
 DEPTH = 100
-OUTSIDE_DATA = "reused calls do not read or write outside data again; to repeat one, add --rerun TASK"
+OUTSIDE_DATA = "reused calls do not read or write outside data again; on the command line, --rerun TASK repeats one"
 
 
 @dataclass

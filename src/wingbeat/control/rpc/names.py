@@ -23,12 +23,12 @@ def check_run_name(name: str) -> None:
     if len(name) > MAX_RUN_NAME:
         raise InvalidRequest(
             f"the run name {name[:60]!r} has {len(name)} characters; at most {MAX_RUN_NAME} are allowed; for example: "
-            f"--name {_mended(name)}"
+            f"{_mended(name)}"
         )
     if not _RUN_NAME.fullmatch(name):
         raise InvalidRequest(
             f"the run name {name!r} is not valid: use lowercase letters, digits and '-', start with a letter and end "
-            f"with a letter or digit; for example: --name {_mended(name)}"
+            f"with a letter or digit; for example: {_mended(name)}"
         )
 
 
