@@ -80,7 +80,7 @@ def interface(name: str, schema: Schema) -> Iterator[str]:
 
 def typescript() -> str:
     used = (*V1.routes, *APPS.routes, *BACKFILLS.routes, *RECOVERY.routes, *USAGE.routes, *USERS.routes)
-    used += (*FORMS.routes,)
+    used += (*FORMS.routes, *PAUSES.routes)
     routes = [route for route in used if route.response not in (None, Response)]
     responses, schemas = msgspec.json.schema_components([route.response for route in routes])
     resources = {r.pattern[-1]: s for r, s in zip(routes, responses, strict=True) if r.path.startswith(SCOPED)}

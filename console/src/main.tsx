@@ -10,6 +10,7 @@ import { queryClient } from "./api/queries";
 import { forget, pageFact } from "./api/session";
 import { router } from "./router";
 import { theme } from "./shell/theme";
+import { guardDoubleClicks } from "./ui/doubleClick";
 
 const nonce = pageFact("style_nonce");
 setNonce(nonce);
@@ -18,6 +19,8 @@ setNonce(nonce);
 addEventListener("pageshow", ({ persisted }) => {
   if (persisted) forget();
 });
+
+guardDoubleClicks();
 
 createRoot(document.getElementById("root") ?? document.body).render(
   <MantineProvider theme={theme} defaultColorScheme="auto" getStyleNonce={() => nonce}>

@@ -140,20 +140,28 @@ def open_dialog(page, name, fields, within=None):
 
 
 def submit_dialog(page, name, fields, within):
-    button(open_dialog(page, name, fields, within), name).click()
+    """Presses twice, which must have the effect of pressing once."""
+    button(open_dialog(page, name, fields, within), name).dblclick()
+
+
+def acknowledge(page, outcome=""):
+    dialog = page.get_by_role("dialog")
+    expect(button(dialog, "Done")).to_be_visible()
+    expect(dialog.get_by_role("status")).to_contain_text(outcome)
+    button(dialog, "Done").click()
+    expect(dialog).to_be_hidden()
 
 
 def confirm(page, name, fields=(), *, within=None):
     submit_dialog(page, name, fields, within)
-    expect(page.get_by_role("dialog")).to_be_hidden()
+    acknowledge(page)
 
 
 def new_key(page, name, fields=(), *, within=None, inspect=lambda: None):
     submit_dialog(page, name, fields, within)
-    key = page.get_by_role("dialog", name="New key").locator("pre").first.inner_text()
+    key = region(page, "New key").locator("pre").first.inner_text()
     inspect()
-    button(page, "Done").click()
-    expect(page.get_by_role("dialog")).to_be_hidden()
+    acknowledge(page)
     return key
 
 

@@ -163,6 +163,7 @@ def test_the_overview_is_an_inbox(page, billing):
     expect(button(region(page, "Degraded apps"), "Restart")).to_be_visible()
     check(page, "inbox")
     button(signals.locator(".card").filter(has_text="45 euros"), "Yes").click()
+    button(signals, "Clear answered").click()
     expect(signals).not_to_contain_text("refund-birch")
     assert billing.finish("refund-birch")["phase"] == "SUCCEEDED"
     button(page, "Backfill daily").click()

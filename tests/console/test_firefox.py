@@ -70,6 +70,7 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(firefox, fl
     firefox.wait("[role=dialog]", "This starts 3 runs")
     firefox.screenshot("backfill")
     firefox.click("button", "Start 3 runs")
+    firefox.click("button", "Done")
     for date, result in {"02-13": "failed", "03-11": "succeeded", "03-12": "inactive", "03-13": "failed"}.items():
         firefox.wait(f"{day(date)}[data-result={result}]")
     firefox.wait("[aria-label=Backfills]", "finished")
@@ -78,6 +79,7 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(firefox, fl
     firefox.screenshot("schedule")
     firefox.click("button", "Backfill 2 times")
     firefox.click("button", "Start 2 runs")
+    firefox.click("button", "Done")
     firefox.wait("[aria-label=Results]", "3 succeeded")
     firefox.wait("[aria-label=Runs] tr", "Mar 13, 2021")
 
@@ -93,5 +95,5 @@ def test_a_condition_is_approved_on_a_phone(firefox, flows):
     firefox.wait_in_view("button", "Yes")
     firefox.screenshot("phone-signal")
     firefox.click("button", "Yes")
-    firefox.wait_in_view("p", "Answered: true")
+    firefox.wait_in_view("p", ": Yes")
     firefox.wait(HEADING, "Succeeded")

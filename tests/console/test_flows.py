@@ -6,7 +6,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from .conftest import PHONE, PROJECT, button, heading_says, region, returns, table_row, watched_page
+from .conftest import PHONE, PROJECT, acknowledge, button, heading_says, region, returns, table_row, watched_page
 
 pytestmark = [pytest.mark.browser, pytest.mark.slow]
 
@@ -83,6 +83,7 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(page, flows
     expect(page.get_by_role("dialog")).to_contain_text("to Mar 13, 2021, 06:00:00 (Europe/Berlin)")
     picture(page, "backfill")
     button(page, "Start 4 runs").click()
+    acknowledge(page)
     expect(region(page, "Backfills")).to_contain_text(re.compile("finished.*1 failed"))
     expect(page.get_by_role("group", name="Results")).to_contain_text("3 succeeded1 failed")
     expect(region(page, "Runs").locator("tbody tr")).to_have_count(4)
@@ -93,6 +94,7 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(page, flows
     picture(page, "schedule")
     button(page, "Backfill 1 time").click()
     button(page, "Start 1 run").click()
+    acknowledge(page)
     expect(day(page, 13)).to_have_accessible_name(re.compile("Succeeded"))
     day(page, 13).click()
     expect(page.get_by_role("group", name="Scheduled time", exact=True)).to_contain_text(
@@ -130,5 +132,5 @@ def test_a_condition_is_approved_on_a_phone(page, flows):
         expect(button(page, "Yes")).to_be_in_viewport(ratio=0.99)
     picture(page, "phone-signal")
     button(page, "Yes").click()
-    expect(page.get_by_text("Answered: true")).to_be_in_viewport()
+    expect(page.get_by_text(re.compile("Answered.*: Yes"))).to_be_in_viewport()
     heading_says(page, "Succeeded")

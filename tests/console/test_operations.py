@@ -12,6 +12,7 @@ from .conftest import (
     PROGRAMS,
     PROJECT,
     SCOPE,
+    acknowledge,
     button,
     confirm,
     heading_says,
@@ -20,6 +21,7 @@ from .conftest import (
     region,
     returns,
     row,
+    submit_dialog,
     tab,
     table_row,
 )
@@ -116,7 +118,7 @@ def test_toggle_a_trigger_and_rerun_its_run_for_another_time(page, shop):
     expect(page.get_by_role("dialog")).to_be_hidden()
     returns(page, "audited 2024")
     page.get_by_role("link", name="Triggers").click()
-    confirm(page, "Run now")
+    submit_dialog(page, "Run now", {}, None)
     returns(page, re.compile("audited 20(?!2[04])"))
     expect(page.get_by_role("link", name="leap-day")).to_be_visible()
 
@@ -151,7 +153,8 @@ def test_backfill_a_trigger_and_stop_a_backfill(page, shop):
     newest = region(page, "Backfills").locator("tbody tr").first
     dialog = page.get_by_role("dialog")
     open_dialog(page, "Backfill a range", {"First day": "2020-12-29", "Last day": "2020-12-30"})
-    button(dialog, "Start 2 runs").click()
+    button(dialog, "Start 2 runs").dblclick()
+    acknowledge(page, "with 2 runs")
     expect(newest).to_contain_text(re.compile("finished.*2 succeeded"))
     open_dialog(page, "Backfill a range", {"First day": "2021-01-05", "Last day": "2021-01-04", "Runs at a time": "2"})
     expect(dialog).to_contain_text("after its end")
@@ -159,6 +162,7 @@ def test_backfill_a_trigger_and_stop_a_backfill(page, shop):
     expect(dialog).to_contain_text("This starts 6 runs")
     dialog.get_by_label("Skip the times").check()
     button(dialog, "Start 5 runs").click()
+    acknowledge(page, "with 5 runs")
     for progress in ("1 skipped", "1 succeeded", "2 running", "2 pending"):
         expect(newest).to_contain_text(progress)
     open_dialog(page, "Backfill a range", {"First day": "2020-12-30", "Last day": "2021-01-04"})
@@ -203,9 +207,10 @@ def test_operate_an_app(page, shop):
     confirm(page, "Split traffic", {"Revision 1": "30"})
     revisions = region(page, "Revisions").locator("tbody tr")
     expect(revisions).to_contain_text(["70%", "30%"])
-    confirm(page, "Roll back")
-    expect(revisions).to_have_count(3)
     confirm(page, "Stop")
+    submit_dialog(page, "Roll back", {}, None)
+    acknowledge(page, "as revision 3. It stays stopped")
+    expect(revisions).to_have_count(3)
     heading_says(page, "Stopped")
     confirm(page, "Start")
     heading_says(page, re.compile("Running|Idle"))
@@ -296,7 +301,8 @@ def test_change_the_overlap_policy(page, shop):
     button(page, "Change policy").click()
     page.get_by_role("radio", name="queue").check()
     audit(page, "overlap")
-    button(page.get_by_role("dialog"), "Change policy").click()
+    button(page.get_by_role("dialog"), "Change policy").dblclick()
+    acknowledge(page, "is now queue")
     expect(region(page, "Overlap policy")).to_contain_text("queue: A new run waits")
     shop.flyte("deploy", "--domain", "production", "nightly.py", "env", cwd=PROGRAMS)
     expect(region(page, "Overlap policy")).to_contain_text("allow: A new run starts")
@@ -320,7 +326,7 @@ def test_create_replace_and_delete_a_secret(page, shop):
     )
     audit(page, "secret")
     button(dialog, "Replace").click()
-    expect(dialog).to_be_hidden()
+    acknowledge(page, "Replaced lab-token of default/production.")
     page.goto(shop.lab("second-token", "token_length"))
     returns(page, "9 characters")
 

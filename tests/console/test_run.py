@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from .conftest import PROGRAMS, PROJECT, button, confirm, heading_says, region, returns, row, tab
+from .conftest import PROGRAMS, PROJECT, button, confirm, heading_says, region, returns, row, submit_dialog, tab
 
 pytestmark = pytest.mark.browser
 FORECAST = f"{PROJECT}/runs/weekly-forecast"
@@ -84,7 +84,8 @@ def test_find_the_failure_then_recover_and_rerun(page):
     page.goto(f"{PROJECT}/runs/bad-depth")
     button(page, "Jump to first failure").click()
     expect(region(page, "ValueError")).to_contain_text("in train")
-    confirm(page, "Recover")
+    submit_dialog(page, "Recover", {}, None)
+    expect(page.get_by_role("dialog")).to_be_hidden()
     expect(row(page, "load_orders").get_by_label("Recovered")).to_be_visible()
     button(page, "Rerun").click()
     depth = page.get_by_role("textbox", name="depth")
@@ -108,16 +109,16 @@ def test_recover_with_the_newest_deployed_version(page, shop, tmp_path):
     expect(dialog.get_by_role("radio", name="The newest deployed version, fixed")).to_be_checked()
     plan = region(dialog, "Plan")
     expect(plan).to_contain_text("Reuse count")
-    expect(plan).to_contain_text("Run bill: `PRICE` changed")
+    expect(plan).to_contain_text("Run bill: PRICE changed")
     plan.get_by_role("checkbox", name="Reuse bill anyway").check()
-    expect(plan).to_contain_text("`bill` will be reused as you asked, although `PRICE` changed")
+    expect(plan).to_contain_text("bill will be reused as you asked, although PRICE changed")
     plan.get_by_role("checkbox", name="Reuse bill anyway").click()
-    expect(plan).to_contain_text("Run bill: `PRICE` changed")
+    expect(plan).to_contain_text("Run bill: PRICE changed")
     button(dialog, "Recover").click()
     heading_says(page, "Succeeded")
     expect(region(page, "Recovery")).to_contain_text("Reused from unmended: count")
     expect(region(page, "Recovery")).to_contain_text("Ran split: ")
-    expect(region(page, "Recovery")).to_contain_text("Ran bill: `PRICE` changed")
+    expect(region(page, "Recovery")).to_contain_text("Ran bill: PRICE changed")
     returns(page, "30")
 
 

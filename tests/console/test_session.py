@@ -10,6 +10,7 @@ from tests.auth.conftest import Team, bearer
 from .conftest import (
     PROJECT,
     SCOPE,
+    acknowledge,
     button,
     confirm,
     heading_says,
@@ -77,7 +78,7 @@ def test_a_hidden_tab_forgets_the_run_when_another_user_logs_in(page, team):
 def test_a_tab_drops_a_new_key_when_another_admin_logs_in(page, team):
     log_in(page, team, "/v2/users", {"*": "admin"})
     submit_dialog(page, "Add user", {"Name": "newcomer"}, None)
-    expect(page.get_by_role("dialog", name="New key")).to_be_visible()
+    expect(region(page, "New key")).to_be_visible()
     other, key = team.user({"*": "admin"})
     page.request.post("/login", form={"key": key})
     expect(page.locator(".account")).to_contain_text(other)
@@ -140,6 +141,7 @@ def test_the_dialog_for_deleting_a_secret_names_its_scope(page, team):
         page.reload()
         button(table_row(page, "twin"), "Delete").click()
         button(page.get_by_role("dialog", name=f"Delete twin of {title}?"), "Delete").click()
+        acknowledge(page, f"Deleted twin of {title}.")
         expect(table_row(page, "twin")).to_have_count(0)
 
 
@@ -171,6 +173,22 @@ def test_reconnect_after_a_restart(page, team):
     expect(page.get_by_role("status")).not_to_contain_text("Reconnecting")
     team.rpc(team.owner, "workflow.RunService/AbortRun", runId={**SCOPE, "name": "restart"})
     heading_says(page, "Aborted")
+
+
+def test_a_logout_while_the_server_is_down_ends_the_session(page, team):
+    user = open_run(page, team, "down", "viewer")
+    (session,) = page.context.cookies()
+    team.wingbeat("stop")
+    with page.expect_event("requestfailed", lambda request: request.url.endswith("/logout")):
+        button(page, "Log out").click()
+    team.up()
+    later = page.context.new_page()
+    later.goto(f"{PROJECT}/tracked-runs/down")
+    expect(later.get_by_role("status")).to_contain_text("this browser has logged out")
+    assert team.http.get("/wingbeat/v1/session", headers=bearer(session["value"])).status_code == 401
+    later.get_by_label("Key").fill(team.users("add-key", name=user)["key"])
+    button(later, "Log in with a key").click()
+    expect(later.locator(".account")).to_contain_text(user)
 
 
 def test_a_view_opened_without_a_connection_appears_with_it(page, team):
@@ -209,7 +227,8 @@ def test_an_admin_manages_users_and_their_keys(page, team):
     dialog.get_by_label("Role").select_option("viewer")
     expect(dialog.locator(".notice")).to_contain_text("analyst stays runner in default")
     audit(page, "role")
-    button(dialog, "Set role").click()
+    button(dialog, "Set role").dblclick()
+    acknowledge(page, "viewer in all projects")
     expect(user).to_contain_text("viewer in all projects")
 
     button(user, "Set role").click()
@@ -230,8 +249,9 @@ def test_an_admin_manages_users_and_their_keys(page, team):
     team.rpc(
         second, "workflow.TrackedRunService/CreateRun", runId={**SCOPE, "name": "left"}, taskSpec={"taskTemplate": {}}
     )
-    confirm(page, "Remove", within=user)
-    expect(page.locator(".notice")).to_contain_text("Still active: run left in default/development")
+    submit_dialog(page, "Remove", {}, user)
+    expect(user).to_have_count(0)
+    acknowledge(page, "Still active: run left in default/development")
     assert roles(second) == 401
 
 

@@ -11,7 +11,7 @@ import { useNamed, useUrlState } from "../lib/location";
 import { isTerminal, phaseOf, phaseWords } from "../lib/phases";
 import { ActionLog } from "../logs/ActionLog";
 import { revealAction } from "../run/useSelected";
-import { Abort } from "../runs/Abort";
+import { Abort, abortAction } from "../runs/Abort";
 import { Loaded } from "../ui/states";
 import { Status } from "../ui/Status";
 import { ActionValues } from "../values/ActionValues";
@@ -83,7 +83,7 @@ function Details({ name, suspended, action }: Props & { action: ActionDetailsJso
             <Abort
               label="Abort action"
               title={`Abort ${title}?`}
-              abort={(reason) => flyte.runs("abortAction", { actionId: action.id, reason })}
+              abort={(reason, key) => abortAction({ run, name }, reason, key)}
             />
           )}
         </Group>

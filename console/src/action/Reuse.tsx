@@ -3,6 +3,7 @@ import type { Calls } from "../api/types";
 import { visible } from "../lib/format";
 import { useNamed } from "../lib/location";
 import { Section } from "../ui/layout";
+import { Quoted } from "../ui/Quoted";
 import { Notice } from "../ui/states";
 
 export const named = ({ name, count }: Calls) =>
@@ -24,15 +25,17 @@ export function Recovered({ ended }: { ended?: string }) {
       </div>
       {data.ran.map((calls) => (
         <div key={calls.name}>
-          Ran {named(calls)}: {visible(calls.reason)}
+          Ran {named(calls)}: <Quoted text={calls.reason} />
         </div>
       ))}
       {data.differences.map((difference) => (
-        <div key={difference}>Unlike the plan, {visible(difference)}</div>
+        <div key={difference}>
+          Unlike the plan, <Quoted text={difference} />
+        </div>
       ))}
       {data.warnings.map((warning) => (
         <Notice key={warning} state="waiting">
-          {visible(warning)}
+          <Quoted text={warning} />
         </Notice>
       ))}
     </Section>

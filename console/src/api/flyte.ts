@@ -12,10 +12,15 @@ import type { Scope } from "./types";
 type Methods = Record<string, { input: DescMessage; output: DescMessage }>;
 
 function service<S extends { method: Methods }>(name: string) {
-  return <M extends keyof S["method"] & string>(method: M, body: MessageJsonType<S["method"][M]["input"]>) =>
+  return <M extends keyof S["method"] & string>(
+    method: M,
+    body: MessageJsonType<S["method"][M]["input"]>,
+    key?: string,
+  ) =>
     post<MessageJsonType<S["method"][M]["output"]>>(
       `/flyteidl2.${name}/${method.charAt(0).toUpperCase()}${method.slice(1)}`,
       body,
+      key,
     );
 }
 

@@ -38,10 +38,15 @@ export async function get<T>(url: string, signal?: AbortSignal): Promise<T> {
 /** JavaScript writes a literal's -0.0 as 0. Protobuf reads it from a string too. */
 const keepSign = (key: string, value: unknown) => (key === "floatValue" && Object.is(value, -0) ? "-0.0" : value);
 
-export async function post<T>(url: string, body: unknown): Promise<T> {
+/** A dialog stays open while it waits, so the wait must end. */
+const CHANGE_TIMEOUT_MS = 60_000;
+
+/** A change has the `key` that `useOperation` gives it. The server performs it once, however often it is sent. */
+export async function post<T>(url: string, body: unknown, key?: string): Promise<T> {
   const init = {
     method: "POST",
-    headers: { "content-type": "application/json" },
+    headers: { "content-type": "application/json", ...(key && { "idempotency-key": key }) },
+    signal: key ? AbortSignal.timeout(CHANGE_TIMEOUT_MS) : undefined,
     body: JSON.stringify(body, keepSign),
   };
   return (await request(url, init)).json() as Promise<T>;

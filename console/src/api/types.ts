@@ -545,6 +545,12 @@ export interface Pause {
   reason: string;
 }
 
+/** `updated`: it was paused already, and has a new reason. `holding` are the pauses that cover the target now. */
+export interface PauseResult {
+  outcome: "paused" | "resumed" | "unchanged" | "updated";
+  holding: Pause[];
+}
+
 /** Calls that will run. `override` is the option of `wingbeat run` that disregards the reason, if there is one. */
 export interface PlannedCalls {
   name: string;

@@ -1,19 +1,17 @@
 import { Text, TextInput } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
-import { useState } from "react";
 import { post } from "../api/http";
 import type { AppKey, NewAppKey } from "../api/types";
 import { dateTime } from "../lib/format";
 import { useNamed } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
-import { Confirm } from "../ui/Dialog";
+import { Confirm, type Fields } from "../ui/Dialog";
 import { Section } from "../ui/layout";
 import { NewKey } from "../ui/NewKey";
 import { Empty, Loaded } from "../ui/states";
 
 export function AppKeys() {
   const app = useNamed();
-  const [issued, setIssued] = useState<NewAppKey>();
   const query = useQuery({
     queryKey: ["app keys"],
     queryFn: () => post<AppKey[]>("/wingbeat/apps/keys", {}),
@@ -21,12 +19,16 @@ export function AppKeys() {
   });
   const opensApp = (key: AppKey) =>
     !key.app || (key.app === app.name && key.project === app.project && key.domain === app.domain);
+  async function issue({ key: name }: Fields, key: string) {
+    const issued = await post<NewAppKey>("/wingbeat/apps/add-key", { ...app, key: name }, key);
+    return (
+      <NewKey value={issued.key}>
+        <Text>Clients send it in the header Authorization: Bearer KEY.</Text>
+      </NewKey>
+    );
+  }
   const add = (
-    <Confirm
-      label="Add key"
-      title={`Add a key for ${app.name}`}
-      perform={({ key }) => post<NewAppKey>("/wingbeat/apps/add-key", { ...app, key }).then(setIssued)}
-    >
+    <Confirm label="Add key" title={`Add a key for ${app.name}`} perform={issue}>
       <TextInput name="key" label="Name" description="The app sees it as its caller." required data-autofocus />
     </Confirm>
   );
@@ -48,17 +50,15 @@ export function AppKeys() {
           />
         )}
       </Loaded>
-      {issued && (
-        <NewKey value={issued.key} onClose={() => setIssued(undefined)}>
-          <Text>Clients send it in the header Authorization: Bearer KEY.</Text>
-        </NewKey>
-      )}
     </Section>
   );
 }
 
 function Revoke({ project, domain, app, name }: AppKey) {
-  const revoke = () => post("/wingbeat/apps/remove-key", { project, domain, name: app, key: name });
+  async function revoke(_: Fields, key: string) {
+    await post("/wingbeat/apps/remove-key", { project, domain, name: app, key: name }, key);
+    return `Revoked ${name}.`;
+  }
   return (
     <Confirm danger label="Revoke" title={`Revoke ${name}?`} perform={revoke}>
       <Text>Clients that use it lose access to {app || "all apps"}.</Text>

@@ -62,13 +62,13 @@ export default function AppPage() {
 
 function StartOrStop({ app }: { app: AppView }) {
   return app.state === "stopped" ? (
-    <Confirm primary label="Start" title={`Start ${app.app.name}?`} perform={() => operate(app, "start")}>
+    <Confirm primary label="Start" title={`Start ${app.app.name}?`} perform={(_, key) => operate(app, "start", key)}>
       <Text>It will serve requests again.</Text>
     </Confirm>
   ) : (
     <>
       <Restart app={app} />
-      <Confirm danger label="Stop" title={`Stop ${app.app.name}?`} perform={() => operate(app, "stop")}>
+      <Confirm danger label="Stop" title={`Stop ${app.app.name}?`} perform={(_, key) => operate(app, "stop", key)}>
         <Text>Requests will fail until you start it again.</Text>
       </Confirm>
     </>

@@ -20,7 +20,8 @@ export default function AppsPage() {
             rows={apps.filter(({ app }) => app.project === project && app.domain === domain)}
             empty={
               <Empty
-                title="No apps yet. Serve one:"
+                title="No apps yet."
+                advice="Serve one:"
                 command={flyteCommand({ project, domain }, "serve", "FILE.py ENV")}
               />
             }

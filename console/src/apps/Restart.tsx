@@ -5,7 +5,7 @@ import { operate } from "./operate";
 
 export function Restart({ app }: { app: AppView }) {
   return (
-    <Confirm label="Restart" title={`Restart ${app.app.name}?`} perform={() => operate(app, "restart")}>
+    <Confirm label="Restart" title={`Restart ${app.app.name}?`} perform={(_, key) => operate(app, "restart", key)}>
       <Text>New replicas replace the running ones, with the same code and the current secrets.</Text>
     </Confirm>
   );

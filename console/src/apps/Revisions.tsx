@@ -2,7 +2,7 @@ import { Group, NumberInput, Progress, Text } from "@mantine/core";
 import type { AppDetails, AppView } from "../api/types";
 import { dateTime } from "../lib/format";
 import { DataTable } from "../ui/DataTable";
-import { Confirm } from "../ui/Dialog";
+import { Confirm, type Fields } from "../ui/Dialog";
 import { Section } from "../ui/layout";
 import { NewTabLink } from "../ui/links";
 import { operate } from "./operate";
@@ -54,7 +54,7 @@ function RollBack({ app, revision }: { app: AppView; revision: number }) {
     <Confirm
       label="Roll back"
       title={`Roll back to revision ${revision}?`}
-      perform={() => operate(app, "rollback", { revision })}
+      perform={(_, key) => operate(app, "rollback", key, { revision })}
     >
       <Text>Its specification is deployed as a new revision.</Text>
     </Confirm>
@@ -62,10 +62,10 @@ function RollBack({ app, revision }: { app: AppView; revision: number }) {
 }
 
 function SplitTraffic({ app, older }: { app: AppView; older: number[] }) {
-  function save(fields: Partial<Record<string, string>>) {
+  function save(fields: Fields, key: string) {
     const percents = older.map((revision) => ({ revision, percent: Number(fields[revision]) }));
     const tagged = app.traffic.flatMap(({ revision, tags }) => Object.keys(tags).map((tag) => ({ revision, tag })));
-    return operate(app, "traffic", { shares: [...percents.filter(({ percent }) => percent), ...tagged] });
+    return operate(app, "traffic", key, { shares: [...percents.filter(({ percent }) => percent), ...tagged] });
   }
   return (
     <Confirm label="Split traffic" title="Split traffic" perform={save}>

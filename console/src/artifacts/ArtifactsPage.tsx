@@ -25,7 +25,8 @@ export default function ArtifactsPage() {
             rows={groups}
             empty={
               <Empty
-                title="No artifacts yet. Publish one:"
+                title="No artifacts yet."
+                advice="Publish one:"
                 command={flyteCommand(scope, "create artifact", "NAME --from-file FILE")}
               />
             }

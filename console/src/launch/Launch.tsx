@@ -1,12 +1,14 @@
 import "./launch.css";
 import { Button, Checkbox, Divider, Group, Stack, Textarea, TextInput } from "@mantine/core";
 import { useInputState } from "@mantine/hooks";
-import { useIsMutating, useMutation, useQuery } from "@tanstack/react-query";
+import { useIsMutating, useQuery } from "@tanstack/react-query";
 import type { TaskSpecJson } from "flyteidl2/task/task_definition_pb";
 import type { CreateRunRequestJson } from "flyteidl2/workflow/run_service_pb";
 import { useEffect, useId, useState } from "react";
+import { useOperation } from "../api/operation";
 import { ONCE } from "../api/queries";
-import { Failure, Loaded } from "../ui/states";
+import { Refusal } from "../ui/Dialog";
+import { Loaded } from "../ui/states";
 import { inputsOf, InvalidInputs, loadDraft, type Draft } from "./draft";
 import { UPLOADS } from "./FileField";
 import { useCreateRun } from "./requests";
@@ -41,23 +43,27 @@ function LaunchForm({ draft }: { draft: Draft }) {
   const [error, setError] = useState<unknown>();
   const [name, setName] = useInputState("");
   const [overwriteCache, setOverwriteCache] = useInputState(false);
-  const launch = useMutation({
-    async mutationFn(sent: Members) {
-      const { request } = draft;
-      const runSpec = {
-        ...request.runSpec,
-        overwriteCache,
-        cacheConfig: { ...request.runSpec?.cacheConfig, overwriteCache },
-      };
-      await createRun({ ...request, runSpec, inputs: await inputsOf(draft, json ?? stringify(sent)) }, name.trim());
-    },
-    onError: setError,
+  const launch = useOperation(async (sent: Members, key) => {
+    const { request } = draft;
+    const runSpec = {
+      ...request.runSpec,
+      overwriteCache,
+      cacheConfig: { ...request.runSpec?.cacheConfig, overwriteCache },
+    };
+    setError(undefined);
+    try {
+      const inputs = await inputsOf(draft, json ?? stringify(sent));
+      await createRun({ ...request, runSpec, inputs }, key, name.trim());
+    } catch (refusal) {
+      setError(refusal);
+      throw refusal;
+    }
   });
 
   const problems = json === undefined && error instanceof InvalidInputs ? error.problems : [];
   const atFields = problems.length > 0 && problems.every(({ path }) => draft.initial.has(path[0] ?? ""));
   // A problem is shown until its field differs from what was refused.
-  const open = problems.filter(({ path }) => partAt(values, path) === partAt(launch.variables, path));
+  const open = problems.filter(({ path }) => partAt(values, path) === partAt(launch.input, path));
   useEffect(() => {
     const first = document.querySelector(".launch-field[data-invalid=true]");
     first?.querySelector<HTMLElement>("input, textarea, select, button")?.focus({ preventScroll: true });
@@ -81,7 +87,7 @@ function LaunchForm({ draft }: { draft: Draft }) {
       className="launch"
       onSubmit={(event) => {
         event.preventDefault();
-        launch.mutate(values);
+        launch.submit(values);
       }}
     >
       <Stack gap="sm">
@@ -103,12 +109,12 @@ function LaunchForm({ draft }: { draft: Draft }) {
         <TextInput label="Run name" placeholder="Generated if empty" value={name} onChange={setName} />
         <Checkbox label="Overwrite cached outputs" checked={overwriteCache} onChange={setOverwriteCache} />
         <Stack className="launch-footer" gap="sm">
-          {!atFields && <Failure error={error} />}
+          {!atFields && <Refusal error={error} />}
           <Group justify="space-between">
             <Button variant="default" disabled={uploading} onClick={switchEditor}>
               {json === undefined ? "Edit as JSON" : "Edit as form"}
             </Button>
-            <Button type="submit" disabled={uploading} loading={launch.isPending}>
+            <Button type="submit" disabled={uploading} loading={launch.isPending || launch.isSuccess}>
               Start run
             </Button>
           </Group>

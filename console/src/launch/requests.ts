@@ -14,13 +14,15 @@ export async function rerunRequest(
   return { taskSpec: action?.task, inputs, runSpec: { ...runSpec, relation, recover: undefined } };
 }
 
-/** Creates a run in the current project, and opens it. */
+/** Creates a run in the current project, and opens it. Its page is the outcome. */
 export function useCreateRun() {
   const scope = useScope();
   const go = useGo();
-  return async (request: CreateRunRequestJson, name?: string) => {
+  return async (request: CreateRunRequestJson, key: string, name?: string) => {
     const id = name ? { runId: { ...scope, name } } : { projectId: projectId(scope) };
-    const { run } = await flyte.runs("createRun", { ...request, ...id, source: "RUN_SOURCE_WEB" });
-    go(pagePath(scope, "runs", run?.action?.id?.run?.name ?? ""));
+    const { run } = await flyte.runs("createRun", { ...request, ...id, source: "RUN_SOURCE_WEB" }, key);
+    const created = run?.action?.id?.run?.name ?? "";
+    go(pagePath(scope, "runs", created));
+    return `Started run ${created}.`;
   };
 }

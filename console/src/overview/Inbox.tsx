@@ -1,20 +1,18 @@
 /** What waits for a person, each with what they can do about it. */
-import { useQuery } from "@tanstack/react-query";
-import { Condition } from "../action/Condition";
-import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
-import type { AppView, Overview, Scope, Summary } from "../api/types";
+import type { AppView, Overview, Scope } from "../api/types";
 import { Restart } from "../apps/Restart";
 import { useApps } from "../apps/useApps";
 import { visible } from "../lib/format";
-import { actionPath, pagePath, useScope } from "../lib/location";
+import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Section } from "../ui/layout";
 import { Link, LinkButton } from "../ui/links";
-import { Empty, Failure, Loaded } from "../ui/states";
+import { Empty, Failure } from "../ui/states";
 import { appState, Status } from "../ui/Status";
 import { When } from "../ui/When";
 import { FailedRuns } from "./FailedRuns";
+import { Signals } from "./Signals";
 
 const projectOf = ({ project, domain }: Scope) => `${project}/${domain}`;
 
@@ -28,48 +26,13 @@ export function Inbox(overview: Overview) {
   const empty = query.data && !(signals.total || failures.total || apps.length || schedules.length);
   return (
     <>
+      <Signals {...signals} />
       {empty && <Empty title="Nothing needs you: no signal waits, and no run, app or schedule is in trouble." />}
-      {signals.total > 0 && <Signals {...signals} />}
       {failures.total > 0 && <FailedRuns {...failures} />}
       {!query.data && <Failure error={query.error} />}
       {apps.length > 0 && <DegradedApps apps={apps} />}
       {schedules.length > 0 && <LateSchedules {...overview} />}
     </>
-  );
-}
-
-function Signals({ total, actions }: Overview["signals"]) {
-  const part = total > actions.length && `The oldest ${actions.length} of ${total.toLocaleString()}`;
-  return (
-    <Section title="Waiting for a signal" actions={part && <span className="dim">{part}</span>}>
-      <div className="columns signals">
-        {actions.map((each) => (
-          <Signal key={actionPath(each, each.run, each.action)} {...each} />
-        ))}
-      </div>
-    </Section>
-  );
-}
-
-function Signal(condition: Summary) {
-  const { project, domain, run, action, created } = condition;
-  const actionId = { run: { project, domain, name: run }, name: action };
-  const query = useQuery({
-    queryKey: ["action", actionId],
-    queryFn: async () => (await flyte.runs("getActionDetails", { actionId })).details ?? {},
-    refetchInterval: false,
-  });
-  return (
-    <Loaded query={query}>
-      {(details) => (
-        <Condition action={details}>
-          <div className="dim">
-            <Link href={actionPath(condition, run, action)}>{run}</Link> in {projectOf(condition)},{" "}
-            <When at={created} />
-          </div>
-        </Condition>
-      )}
-    </Loaded>
   );
 }
 

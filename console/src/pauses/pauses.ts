@@ -1,6 +1,6 @@
 import { useQuery } from "@tanstack/react-query";
 import { get, post } from "../api/http";
-import type { Pause, Scope } from "../api/types";
+import type { Pause, PauseResult, Scope } from "../api/types";
 
 /** Without a run or a queue, the whole server. */
 export interface Target {
@@ -28,7 +28,9 @@ export const findPause = (pauses: Pause[], target: Target) =>
 export const targetName = ({ run, queue }: Target) =>
   run ? `run ${run.run}` : queue ? `queue ${queue}` : "the server";
 
-export function changePause(verb: "pause" | "resume", { run, queue }: Target, reason?: string) {
-  if (run) return post(`/wingbeat/${verb}/run`, { project: run.project, domain: run.domain, run: run.run, reason });
-  return queue ? post(`/wingbeat/${verb}/queue`, { queue, reason }) : post(`/wingbeat/${verb}/server`, { reason });
+export function changePause(verb: "pause" | "resume", { run, queue }: Target, key: string, reason?: string) {
+  const send = (kind: string, target: object) =>
+    post<PauseResult>(`/wingbeat/${verb}/${kind}`, { ...target, reason }, key);
+  if (run) return send("run", { project: run.project, domain: run.domain, run: run.run });
+  return queue ? send("queue", { queue }) : send("server", {});
 }

@@ -8,6 +8,7 @@ import type { RecoveryPlan } from "../api/types";
 import { visible } from "../lib/format";
 import { useNamed, useScope } from "../lib/location";
 import { Section } from "../ui/layout";
+import { Quoted } from "../ui/Quoted";
 import { Failure, Notice } from "../ui/states";
 
 /** What the user reuses although the rules would run it. */
@@ -60,17 +61,23 @@ export function Plan({
       {plan && <div>Reuse {plan.reusable.map(named).join(", ") || "nothing"}</div>}
       {running.map((calls) => (
         <div key={calls.name + calls.reason + calls.override}>
-          {calls.after
-            ? `Run only if ${visible(calls.after)} does: ${named(calls)}`
-            : `Run ${named(calls)}: ${visible(calls.reason)}`}
+          {calls.after ? (
+            `Run only if ${visible(calls.after)} does: ${named(calls)}`
+          ) : (
+            <>
+              Run {named(calls)}: <Quoted text={calls.reason} />
+            </>
+          )}
         </div>
       ))}
       {plan?.notes.map((note) => (
-        <div key={note}>Note: {visible(note)}</div>
+        <div key={note}>
+          Note: <Quoted text={note} />
+        </div>
       ))}
       {plan?.warnings.map((warning) => (
         <Notice key={warning} state="waiting">
-          {visible(warning)}
+          <Quoted text={warning} />
         </Notice>
       ))}
       {offersUnchanged && (

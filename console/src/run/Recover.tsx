@@ -4,12 +4,14 @@ import type { RunDetailsJson } from "flyteidl2/workflow/run_definition_pb";
 import type { CreateRunRequestJson } from "flyteidl2/workflow/run_service_pb";
 import { useState } from "react";
 import { flyte } from "../api/flyte";
-import { ONCE } from "../api/queries";
+import { ONCE, useResource } from "../api/queries";
 import { rerunRequest, useCreateRun } from "../launch/requests";
 import { dateTime, visible } from "../lib/format";
-import { useScope } from "../lib/location";
+import { pagePath, useNamed, useScope } from "../lib/location";
+import { isFailure, phaseOf, phaseWords } from "../lib/phases";
 import { ConfirmForm } from "../ui/Dialog";
-import { Loaded } from "../ui/states";
+import { Link } from "../ui/links";
+import { Loaded, Notice } from "../ui/states";
 import { labelsFor, Plan, usePlan, type Overrides } from "./Plan";
 
 /** A deployed task has its own, and some operators refuse a variable that is set twice. */
@@ -38,6 +40,23 @@ export function Recover({ run, close }: Props) {
   );
 }
 
+/** Polls, since someone else may recover the run while the dialog is open. */
+function EarlierRecoveries() {
+  const runId = useNamed();
+  const { data = [] } = useResource("follow-ups", { run: runId.name });
+  return data
+    .filter(({ recovers }) => recovers)
+    .map(({ run, phase }) => (
+      <Notice key={run} state="waiting">
+        This run has already been recovered as{" "}
+        <Link href={pagePath(runId, "runs", run)} style={{ textDecoration: "underline" }}>
+          {run}
+        </Link>{" "}
+        ({phaseWords(phase)}).
+      </Notice>
+    ));
+}
+
 function Form({ run, close, newest }: Props & { newest?: { version?: string; deployedAt?: string } }) {
   const createRun = useCreateRun();
   const scope = useScope();
@@ -63,9 +82,10 @@ function Form({ run, close, newest }: Props & { newest?: { version?: string; dep
     <ConfirmForm
       label="Recover"
       disabled={plan.isPending}
-      perform={async () => createRun(await request(plan.data?.receipt))}
+      perform={async (_, key) => createRun(await request(plan.data?.receipt), key)}
       close={close}
     >
+      <EarlierRecoveries />
       <Text>A new run reuses the results that are still valid, and runs the rest.</Text>
       {newest && (
         <Radio.Group label="Code" value={chosen} onChange={choose}>
@@ -78,6 +98,12 @@ function Form({ run, close, newest }: Props & { newest?: { version?: string; dep
             <Radio value="" label={`The version of this run, ${visible(version ?? "")}`} />
           </Stack>
         </Radio.Group>
+      )}
+      {!chosen && isFailure(phaseOf(run.action?.status?.phase)) && (
+        <Notice state="waiting">
+          This runs the same code that failed. If the fault is in the code, deploy a fix first, or recover from a
+          terminal.
+        </Notice>
       )}
       <Plan query={plan} overrides={overrides} onChange={setOverrides} />
     </ConfirmForm>

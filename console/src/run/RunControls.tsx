@@ -1,7 +1,6 @@
 import { Button } from "@mantine/core";
 import type { RunDetailsJson } from "flyteidl2/workflow/run_definition_pb";
 import { lazy, useMemo } from "react";
-import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
 import { rerunRequest } from "../launch/requests";
 import { BUILD_TASK } from "../lib/builds";
@@ -9,7 +8,7 @@ import { pagePath, useGo, useNamed, useUrlState } from "../lib/location";
 import { isTerminal } from "../lib/phases";
 import { PauseButton } from "../pauses/PauseButton";
 import { runTarget } from "../pauses/pauses";
-import { Abort } from "../runs/Abort";
+import { Abort, abortRun } from "../runs/Abort";
 import { Dialog } from "../ui/Dialog";
 import { firstFailure } from "./analysis";
 import { Recover } from "./Recover";
@@ -57,18 +56,14 @@ export function RunControls({ run, tree, first }: Props) {
       </Button>
       {mayRepeat && !isTerminal(phase) && <PauseButton target={runTarget(runId)} />}
       {mayRun && !isTerminal(phase) && (
-        <Abort
-          label="Abort"
-          title={`Abort ${runId.name}?`}
-          abort={(reason) => flyte.runs("abortRun", { runId, reason })}
-        />
+        <Abort label="Abort" title={`Abort ${runId.name}?`} abort={(reason, key) => abortRun(runId, reason, key)} />
       )}
       {mayRepeat && isTerminal(phase) && (failure ?? phase === "aborted") && (
         <Dialog
           label="Recover"
           title={`Recover ${runId.name}?`}
           initiallyOpen={!!recover}
-          onClose={() => recover && update({ recover: "" })}
+          onOpen={() => recover && update({ recover: "" })}
         >
           {(close) => <Recover run={run} close={close} />}
         </Dialog>

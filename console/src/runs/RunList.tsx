@@ -103,7 +103,7 @@ export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
       <Group gap="xs">
         <RunFilters byOrigin={!of} />
         {selected.length > 0 && (
-          <Abort label={label} title={`${label}?`} abort={(reason) => abortRuns(selected, reason)} />
+          <Abort label={label} title={`${label}?`} abort={(reason, key) => abortRuns(selected, reason, key)} />
         )}
       </Group>
       <Loaded query={query}>

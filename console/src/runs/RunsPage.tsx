@@ -9,7 +9,9 @@ export function RunsPage() {
   const scope = useScope();
   return (
     <Page title="Runs">
-      <RunList empty={<Empty title="No runs yet. Start one from a terminal:" command={firstCommand(scope)} />} />
+      <RunList
+        empty={<Empty title="No runs yet." advice="Start one from a terminal:" command={firstCommand(scope)} />}
+      />
       {!scope.project && <Facts facts={{ Endpoint: location.origin, "Data folder": pageFact("data_folder") }} />}
     </Page>
   );

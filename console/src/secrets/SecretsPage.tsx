@@ -28,7 +28,9 @@ export default function SecretsPage() {
             rowKey={({ id }) => JSON.stringify(id)}
             empty={
               <Empty
-                title="No secrets yet. Create one:"
+                title="No secrets yet."
+                advice="Create one:"
+                allowed={mayAdminister(project)}
                 command={flyteCommand({ project, domain }, "create secret", "NAME")}
               />
             }

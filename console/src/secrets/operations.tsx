@@ -2,10 +2,10 @@ import { Group, NativeSelect, Text, TextInput } from "@mantine/core";
 import type { SecretJson, SecretSpecJson } from "flyteidl2/secret/definition_pb";
 import { useState } from "react";
 import { flyte } from "../api/flyte";
-import { AlreadyExists } from "../api/http";
+import { AlreadyExists, NotFound } from "../api/http";
 import { useMayAdminister } from "../api/session";
 import { useScope } from "../lib/location";
-import { Confirm } from "../ui/Dialog";
+import { Confirm, type Fields } from "../ui/Dialog";
 
 const MAX_BYTES = 2 ** 20;
 
@@ -51,9 +51,11 @@ export function CreateSecret() {
   const everywhere = useMayAdminister()("*");
   const scopes = new Map<string, object>([[`${project}/${domain}`, { project, domain }]]);
   if (everywhere) scopes.set(`All projects in ${domain}`, { domain }).set("All projects and domains", {});
-  async function create({ name = "", scope = "", ...fields }: Partial<Record<string, string>>) {
+  async function create({ name = "", scope = "", ...fields }: Fields, key: string) {
     try {
-      await flyte.secrets("createSecret", { id: { ...scopes.get(scope), name }, secretSpec: await specOf(fields) });
+      const id = { ...scopes.get(scope), name };
+      await flyte.secrets("createSecret", { id, secretSpec: await specOf(fields) }, key);
+      return `Created ${name} of ${scopeOf(id)}.`;
     } catch (error) {
       if (!(error instanceof AlreadyExists)) throw error;
       const message = `This scope already has a secret "${name}". To change its value, press Replace in its row.`;
@@ -76,19 +78,26 @@ function scopeOf({ project, domain }: SecretJson["id"] = {}): string {
 
 export function ChangeSecret({ id, secretMetadata }: SecretJson) {
   const secret = `${id?.name ?? ""} of ${scopeOf(id)}`;
+  function explain(error: unknown): never {
+    if (!(error instanceof NotFound)) throw error;
+    throw new Error(`Someone has deleted ${secret} in the meantime. Nothing was changed.`, { cause: error });
+  }
+  async function replace(fields: Fields, key: string) {
+    const secretSpec = { ...(await specOf(fields)), type: secretMetadata?.type };
+    await flyte.secrets("updateSecret", { id, secretSpec }, key).catch(explain);
+    return `Replaced ${secret}.`;
+  }
+  async function remove(_: Fields, key: string) {
+    await flyte.secrets("deleteSecret", { id }, key).catch(explain);
+    return `Deleted ${secret}.`;
+  }
   return (
     <Group gap="xs" wrap="nowrap">
-      <Confirm
-        label="Replace"
-        title={`Replace ${secret}`}
-        perform={async (fields) =>
-          flyte.secrets("updateSecret", { id, secretSpec: { ...(await specOf(fields)), type: secretMetadata?.type } })
-        }
-      >
+      <Confirm label="Replace" title={`Replace ${secret}`} perform={replace}>
         <Text>Tasks and apps get the new value when they next start.</Text>
         <ValueFields />
       </Confirm>
-      <Confirm danger label="Delete" title={`Delete ${secret}?`} perform={() => flyte.secrets("deleteSecret", { id })}>
+      <Confirm danger label="Delete" title={`Delete ${secret}?`} perform={remove}>
         <Text>Tasks and apps that request it will fail to start, unless a wider scope has a secret of this name.</Text>
       </Confirm>
     </Group>

@@ -11,9 +11,10 @@ import {
   SquareFunction,
   Users,
 } from "lucide-react";
+import { queryString } from "../api/http";
 import { useProjects } from "../api/projects";
 import { useMayAdminister, useSession } from "../api/session";
-import { pagePath, useGo, useScope } from "../lib/location";
+import { pagePath, useGo, useScope, useUrlState } from "../lib/location";
 import { Link } from "../ui/links";
 
 const SECTIONS = {
@@ -28,11 +29,14 @@ const SECTIONS = {
 };
 
 export function Navigation() {
-  const current = useScope();
+  const inPath = useScope();
+  const [{ project = "", domain = "" }] = useUrlState();
   const go = useGo();
   const { project: preferred, user } = useSession() ?? {};
   const managesUsers = useMayAdminister()("*") && user;
-  const shown = useLocation().pathname.split("/")[current.project ? 6 : 2]?.replace("tracked-", "") || "runs";
+  const shown = useLocation().pathname.split("/")[inPath.project ? 6 : 2]?.replace("tracked-", "") || "runs";
+  // Users belong to no project, so their page carries the chosen one in its query.
+  const current = shown === "users" && project && domain ? { project, domain } : inPath;
   const section = shown === "users" ? "runs" : shown;
   const projects = useProjects();
   const fallback = projects.find(({ id }) => id === preferred) ?? projects[0];
@@ -70,7 +74,7 @@ export function Navigation() {
             </Link>
           ))}
         {managesUsers && (
-          <Link href="/v2/users" aria-current={shown === "users" || undefined}>
+          <Link href={`/v2/users${queryString({ ...current })}`} aria-current={shown === "users" || undefined}>
             <Users size={16} />
             Users
           </Link>

@@ -53,7 +53,8 @@ export default function TasksPage() {
                 <Empty title="No tasks match." />
               ) : (
                 <Empty
-                  title="No tasks yet. Deploy an environment:"
+                  title="No tasks yet."
+                  advice="Deploy an environment:"
                   command={flyteCommand(scope, "deploy", "FILE.py ENV")}
                 />
               )

@@ -5,7 +5,7 @@ import type { Backfill, Trigger } from "../api/types";
 import { dateTimeIn } from "../lib/format";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
-import { Confirm } from "../ui/Dialog";
+import { Confirm, Unchanged, type Fields } from "../ui/Dialog";
 import { Section } from "../ui/layout";
 import { Link } from "../ui/links";
 import { Failure } from "../ui/states";
@@ -46,8 +46,12 @@ function progress(counts: Backfill["counts"]) {
 
 function Cancel({ id }: { id: string }) {
   const scope = useScope();
+  async function cancel(_: Fields, key: string) {
+    const { state } = await callBackfills("cancel", scope, { id }, key);
+    return state.startsWith("cancel") ? `Stopped ${id}.` : <Unchanged>{`${id} had already ${state}.`}</Unchanged>;
+  }
   return (
-    <Confirm label="Stop backfill" title={`Stop ${id}?`} danger perform={() => callBackfills("cancel", scope, { id })}>
+    <Confirm label="Stop backfill" title={`Stop ${id}?`} danger perform={cancel}>
       <Text>This aborts its unfinished runs, and starts no more.</Text>
     </Confirm>
   );

@@ -3,7 +3,7 @@ import { post } from "../api/http";
 import { useMayRun } from "../api/session";
 import type { Trigger } from "../api/types";
 import { useScope } from "../lib/location";
-import { Confirm } from "../ui/Dialog";
+import { Confirm, type Fields } from "../ui/Dialog";
 import { Section } from "../ui/layout";
 
 const POLICIES: Record<string, string> = {
@@ -16,6 +16,10 @@ const POLICIES: Record<string, string> = {
 export function Overlap({ task, name, overlap }: Trigger) {
   const scope = useScope();
   const mayRun = useMayRun()(scope.project);
+  async function change({ policy = "" }: Fields, key: string) {
+    await post("/wingbeat/triggers/overlap", { ...scope, task, name, policy }, key);
+    return `The overlap policy of ${name} is now ${policy}.`;
+  }
   return (
     <Section title="Overlap policy">
       <Text>
@@ -23,11 +27,7 @@ export function Overlap({ task, name, overlap }: Trigger) {
       </Text>
       {mayRun && (
         <div>
-          <Confirm
-            label="Change policy"
-            title={`Overlap policy of ${name}`}
-            perform={({ policy }) => post("/wingbeat/triggers/overlap", { ...scope, task, name, policy })}
-          >
+          <Confirm label="Change policy" title={`Overlap policy of ${name}`} perform={change}>
             <Radio.Group name="policy" label="Policy" defaultValue={overlap}>
               <Stack gap="xs" mt="xs">
                 {Object.entries(POLICIES).map(([policy, effect]) => (

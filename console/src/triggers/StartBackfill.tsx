@@ -5,7 +5,7 @@ import { ONCE } from "../api/queries";
 import type { Backfill, Trigger } from "../api/types";
 import { dateTimeIn, plural } from "../lib/format";
 import { useScope } from "../lib/location";
-import { ConfirmForm } from "../ui/Dialog";
+import { ConfirmForm, type Fields } from "../ui/Dialog";
 import { Failure, Notice } from "../ui/states";
 import { callBackfills, useBackfills } from "./backfills";
 
@@ -36,14 +36,20 @@ export function StartBackfill({ trigger, zone, times, close, onStart }: Props) {
   const unfinished = useBackfills(trigger).data?.find(({ state }) => state === "running" || state === "cancelling");
   const runs = plan?.counts.pending ?? 0;
 
-  async function perform({ concurrency }: Partial<Record<string, string>>) {
+  async function perform({ concurrency }: Fields, key: string) {
     // A range that ends today gains times while the dialog is open.
-    await callBackfills("create", scope, {
-      ...request,
-      end: times ? "" : plan?.last,
-      concurrency: Number(concurrency),
-    });
+    const { id } = await callBackfills(
+      "create",
+      scope,
+      {
+        ...request,
+        end: times ? "" : plan?.last,
+        concurrency: Number(concurrency),
+      },
+      key,
+    );
     onStart?.();
+    return `Started backfill ${id}, with ${plural(runs, "run")}.`;
   }
 
   return (

@@ -3,8 +3,13 @@ import { post } from "../api/http";
 import type { Backfill, Scope, Trigger } from "../api/types";
 import { useScope } from "../lib/location";
 
-export function callBackfills<T = Backfill>(verb: "list" | "create" | "cancel", scope: Scope, fields?: object) {
-  return post<T>(`/wingbeat/backfills/${verb}`, { ...scope, ...fields });
+export function callBackfills<T = Backfill>(
+  verb: "list" | "create" | "cancel",
+  scope: Scope,
+  fields?: object,
+  key?: string,
+) {
+  return post<T>(`/wingbeat/backfills/${verb}`, { ...scope, ...fields }, key);
 }
 
 /** Newest first. */

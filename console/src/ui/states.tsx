@@ -1,7 +1,9 @@
 import { Button, Center, CopyButton, Loader, Stack, Text } from "@mantine/core";
 import type { UseQueryResult } from "@tanstack/react-query";
-import type { ReactNode } from "react";
+import { useEffect, useRef, type ReactNode } from "react";
 import { Unreachable } from "../api/http";
+import { useMayRun, useSession } from "../api/session";
+import { useScope } from "../lib/location";
 import { CodeBlock } from "./layout";
 import type { State } from "./Status";
 
@@ -20,6 +22,17 @@ export function Failure({ error }: { error: unknown }) {
         <Notice state="failed">{error.message}</Notice>
       </div>
     )
+  );
+}
+
+/** Takes the focus from the button that an operation has disabled or removed. A second Enter then does nothing. */
+export function Announcement({ role, children }: { role?: "status"; children: ReactNode }) {
+  const element = useRef<HTMLDivElement>(null);
+  useEffect(() => element.current?.focus(), []);
+  return (
+    <div ref={element} role={role} tabIndex={-1}>
+      {children}
+    </div>
   );
 }
 
@@ -42,10 +55,23 @@ export function Loaded<T>({ query, children }: { query: UseQueryResult<T>; child
   );
 }
 
-export function Empty({ title, command }: { title: string; command?: string }) {
+interface EmptyProps {
+  title: string;
+  /** The words that introduce `command`. */
+  advice?: string;
+  command?: string;
+  /** Whether the user may run the command. By default, runners may. */
+  allowed?: boolean;
+}
+
+export function Empty({ title, advice, command: offered, allowed }: EmptyProps) {
+  const { project } = useScope();
+  const preferred = useSession()?.project ?? "";
+  const mayRun = useMayRun()(project || preferred);
+  const command = (allowed ?? mayRun) && offered;
   return (
     <Stack className="card" align="center" p={command ? 48 : "lg"} gap="sm">
-      <Text c="dimmed">{title}</Text>
+      <Text c="dimmed">{command && advice ? `${title} ${advice}` : title}</Text>
       {command && (
         <>
           <CodeBlock text={command} />

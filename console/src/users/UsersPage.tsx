@@ -1,17 +1,15 @@
-import { Group, Stack, Text } from "@mantine/core";
+import { Group, Stack } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
-import { useState } from "react";
 import { useMayAdminister, useSession } from "../api/session";
-import type { Offboarded, User } from "../api/types";
-import { contains, dateTime, visible } from "../lib/format";
+import type { User } from "../api/types";
+import { contains, dateTime } from "../lib/format";
 import { useUrlState } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { useNow } from "../ui/Elapsed";
-import { CodeBlock, Page } from "../ui/layout";
-import { NewKey } from "../ui/NewKey";
+import { Page } from "../ui/layout";
 import { SearchBox } from "../ui/SearchBox";
-import { Empty, Loaded, Loading, Notice } from "../ui/states";
-import { AddKey, AddUser, Remove, Revoke, SetRole, users, type Issued } from "./operations";
+import { Empty, Loaded, Loading } from "../ui/states";
+import { AddKey, AddUser, Remove, Revoke, rolesOf, SetRole, users } from "./operations";
 
 /** The identity provider's users have sessions in place of keys, and get their roles from its groups. */
 const isExternal = (name: string) => name.includes(":");
@@ -29,24 +27,21 @@ export default function UsersPage() {
 function Users() {
   const query = useQuery({ queryKey: ["users"], queryFn: () => users<User[]>("list"), refetchInterval: 10_000 });
   const [{ q }, update] = useUrlState();
-  const [issued, setIssued] = useState<Issued>();
-  const [removed, setRemoved] = useState("");
   const operations = ({ name, roles }: User) =>
     isExternal(name) ? (
       <span className="dim">Managed by the identity provider</span>
     ) : (
       <Group gap="xs" wrap="nowrap">
         <SetRole name={name} roles={roles} />
-        <AddKey name={name} onIssued={setIssued} />
-        <Remove name={name} onRemoved={(result) => setRemoved(removal(name, result))} />
+        <AddKey name={name} />
+        <Remove name={name} />
       </Group>
     );
   return (
-    <Page title="Users" actions={<AddUser onIssued={setIssued} />}>
+    <Page title="Users" actions={<AddUser />}>
       <Group>
         <SearchBox label="Search users" value={q} onChange={(text) => update({ q: text })} />
       </Group>
-      {removed && <Notice state="succeeded">{visible(removed)}</Notice>}
       <Loaded query={query}>
         {(everyone) => (
           <DataTable
@@ -62,30 +57,9 @@ function Users() {
           />
         )}
       </Loaded>
-      {issued && (
-        <NewKey value={issued.key} onClose={() => setIssued(undefined)}>
-          <Text>
-            It logs {issued.name} in to this console, and is a bearer token for the API. For a folder that also
-            configures the flyte CLI, run:
-          </Text>
-          <CodeBlock text={`wingbeat users add-key ${issued.name}`} />
-        </NewKey>
-      )}
     </Page>
   );
 }
-
-const rolesOf = ({ roles }: User) =>
-  Object.entries(roles)
-    .map(([project, role]) => `${role} in ${project === "*" ? "all projects" : project}`)
-    .join(", ") || "No roles";
-
-const removal = (name: string, { app_keys, continuing }: Offboarded) =>
-  [
-    `Removed ${name}.`,
-    ...app_keys.map((key) => `Revoked app key: ${key}`),
-    ...continuing.map((work) => `Still active: ${work}`),
-  ].join("\n");
 
 function Keys({ name, keys }: User) {
   const now = useNow(true, 60_000);

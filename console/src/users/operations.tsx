@@ -4,27 +4,43 @@ import { post } from "../api/http";
 import { useProjects } from "../api/projects";
 import { useSession } from "../api/session";
 import type { IssuedKey, Key, Offboarded, User } from "../api/types";
-import { Confirm } from "../ui/Dialog";
+import { Confirm, Unchanged, type Fields } from "../ui/Dialog";
+import { CodeBlock } from "../ui/layout";
+import { NewKey } from "../ui/NewKey";
 import { Notice } from "../ui/states";
 
-export const users = <T,>(verb: string, request: object = {}) => post<T>(`/wingbeat/users/${verb}`, request);
+export const users = <T,>(verb: string, request: object = {}, key?: string) =>
+  post<T>(`/wingbeat/users/${verb}`, request, key);
 
-export type Issued = IssuedKey & { name: string };
 type Access = Pick<User, "name" | "roles">;
-type Fields = Partial<Record<string, string>>;
 
 const ROLES = ["none", "viewer", "runner", "admin"];
 
 const roles = ({ project = "", role }: Fields) => ({ [project]: role });
 const lifetime = ({ days }: Fields) => (days ? Number(days) * 86_400 : null);
 
-export function AddUser({ onIssued }: { onIssued: (issued: Issued) => void }) {
-  async function add(fields: Fields) {
+export const rolesOf = ({ roles }: Pick<User, "roles">) =>
+  Object.entries(roles)
+    .map(([project, role]) => `${role} in ${project === "*" ? "all projects" : project}`)
+    .join(", ") || "No roles";
+
+function Issued({ name, value }: { name: string; value: string }) {
+  return (
+    <NewKey value={value}>
+      <Text>
+        It logs {name} in to this console, and is a bearer token for the API. For a folder that also configures the
+        flyte CLI, run:
+      </Text>
+      <CodeBlock text={`wingbeat users add-key ${name}`} />
+    </NewKey>
+  );
+}
+
+export function AddUser() {
+  async function add(fields: Fields, key: string) {
     const name = fields.name?.trim() ?? "";
-    onIssued({
-      ...(await users<IssuedKey>("add", { name, roles: roles(fields), expires_in: lifetime(fields) })),
-      name,
-    });
+    const issued = await users<IssuedKey>("add", { name, roles: roles(fields), expires_in: lifetime(fields) }, key);
+    return <Issued name={name} value={issued.key} />;
   }
   return (
     <Confirm primary label="Add user" title="Add a user" perform={add}>
@@ -35,9 +51,11 @@ export function AddUser({ onIssued }: { onIssued: (issued: Issued) => void }) {
   );
 }
 
-export function AddKey({ name, onIssued }: { name: string; onIssued: (issued: Issued) => void }) {
-  const add = async (fields: Fields) =>
-    onIssued({ ...(await users<IssuedKey>("add-key", { name, expires_in: lifetime(fields) })), name });
+export function AddKey({ name }: { name: string }) {
+  async function add(fields: Fields, key: string) {
+    const issued = await users<IssuedKey>("add-key", { name, expires_in: lifetime(fields) }, key);
+    return <Issued name={name} value={issued.key} />;
+  }
   return (
     <Confirm label="Add key" title={`Add a key for ${name}`} perform={add}>
       <Text>Earlier keys stay valid.</Text>
@@ -48,12 +66,12 @@ export function AddKey({ name, onIssued }: { name: string; onIssued: (issued: Is
 
 export function SetRole(user: Access) {
   const { name } = user;
+  async function setRole(fields: Fields, key: string) {
+    const held = await users<User["roles"]>("set-role", { name, roles: roles(fields) }, key);
+    return `The access of ${name} is now: ${rolesOf({ roles: held })}.`;
+  }
   return (
-    <Confirm
-      label="Set role"
-      title={`Change the access of ${name}`}
-      perform={(fields) => users("set-role", { name, roles: roles(fields) })}
-    >
+    <Confirm label="Set role" title={`Change the access of ${name}`} perform={setRole}>
       <RoleFields user={user} />
       <OwnAccount name={name} />
     </Confirm>
@@ -61,27 +79,29 @@ export function SetRole(user: Access) {
 }
 
 export function Revoke({ user: name, id }: Key) {
+  async function revoke(_: Fields, key: string) {
+    const count = await users<number>("revoke", { name, key: id }, key);
+    return count ? `Revoked ${id} of ${name}.` : <Unchanged>{`Someone had already revoked ${id}.`}</Unchanged>;
+  }
   return (
-    <Confirm
-      danger
-      label="Revoke"
-      title={`Revoke ${id} of ${name}?`}
-      perform={() => users("revoke", { name, key: id })}
-    >
+    <Confirm danger label="Revoke" title={`Revoke ${id} of ${name}?`} perform={revoke}>
       <Text>Clients and browsers that use it lose access. Runs continue.</Text>
       <OwnAccount name={name} />
     </Confirm>
   );
 }
 
-export function Remove({ name, onRemoved }: { name: string; onRemoved: (result: Offboarded) => void }) {
+export function Remove({ name }: { name: string }) {
+  async function remove(_: Fields, key: string) {
+    const { app_keys, continuing } = await users<Offboarded>("remove", { name }, key);
+    return [
+      `Removed ${name}.`,
+      ...app_keys.map((appKey) => `Revoked app key: ${appKey}`),
+      ...continuing.map((work) => `Still active: ${work}`),
+    ].join("\n");
+  }
   return (
-    <Confirm
-      danger
-      label="Remove"
-      title={`Remove ${name}?`}
-      perform={() => users<Offboarded>("remove", { name }).then(onRemoved)}
-    >
+    <Confirm danger label="Remove" title={`Remove ${name}?`} perform={remove}>
       <Text>This revokes their keys and the app keys that they created. Their runs, triggers and apps continue.</Text>
       <OwnAccount name={name} />
     </Confirm>

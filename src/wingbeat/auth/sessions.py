@@ -18,6 +18,10 @@ from wingbeat.sdk.text import advice
 SESSION_PREFIX = "wbs_"
 SESSION_COOKIE = "__Host-wingbeat-session"
 """With this prefix, browsers neither send it to subdomains nor accept it from them."""
+LOGOUT_COOKIE = "__Host-wingbeat-logout"
+"""The console sets it at a logout, since it cannot delete the session's cookie. If the server is down then, the
+browser's next request ends the session."""
+LOGGED_OUT = "this browser has logged out"
 
 
 class Sessions:
@@ -44,6 +48,9 @@ class Sessions:
 
     async def authenticate(self, credentials: Credentials) -> Principal | None:
         token = credentials.bearer or credentials.cookies.get(SESSION_COOKIE, "")
+        if token and not credentials.bearer and LOGOUT_COOKIE in credentials.cookies:
+            await self.end(token)
+            raise Unauthenticated(LOGGED_OUT)
         return await self.principal(digest(token)) if token.startswith(SESSION_PREFIX) else None
 
     async def principal(self, token_digest: str) -> Principal:

@@ -14,7 +14,7 @@ import msgspec
 from wingbeat.auth import Unauthenticated
 from wingbeat.auth.authenticator import Credentials, LoginFailed
 from wingbeat.auth.keys import KeyLogin
-from wingbeat.auth.sessions import SESSION_COOKIE, Sessions
+from wingbeat.auth.sessions import LOGGED_OUT, LOGOUT_COOKIE, SESSION_COOKIE, Sessions
 from wingbeat.auth.throttle import Throttled
 from wingbeat.auth.users import KEY_PREFIX, key_id
 from wingbeat.database import DatabaseUnavailable
@@ -67,7 +67,7 @@ class Login:
         """The reason comes from the cookie and not from the URL, where any link could put words on this page."""
         cookies = current_client.get().credentials.cookies
         if SESSION_COOKIE not in cookies:
-            return "this browser has logged out" if "ended" in given else ""
+            return LOGGED_OUT if "ended" in given else ""
         try:
             await self.sessions.authenticate(Credentials(cookies=cookies))
         except Unauthenticated as error:
@@ -85,7 +85,7 @@ class Login:
         if token := current_client.get().credentials.cookies.get(SESSION_COOKIE):
             await self.sessions.end(token)
             self.ended()
-        return redirect("/login", _cookie(SESSION_COOKIE, "", 0))
+        return redirect("/login", _cookie(SESSION_COOKIE, "", 0), _cookie(LOGOUT_COOKIE, "", 0))
 
     async def begin_cli(self, given: Form, target: str) -> Response:
         if self.sso is None:
@@ -118,7 +118,7 @@ class Login:
 
     def _logged_in(self, token: str, target: str) -> Response:
         session = _cookie(SESSION_COOKIE, token, self.sessions.seconds + EXPLAINED_SECONDS)
-        return redirect(target, session, _cookie(PENDING_COOKIE, "", 0))
+        return redirect(target, session, _cookie(PENDING_COOKIE, "", 0), _cookie(LOGOUT_COOKIE, "", 0))
 
 
 def step(method: Callable[[Login, Form, str], Awaitable[Response]]) -> Callable[[Login, Request], Awaitable[Response]]:

@@ -14,11 +14,12 @@ import msgspec
 from connectrpc.code import Code
 
 from wingbeat.apps.service import AppServing
-from wingbeat.auth import caller
+from wingbeat.auth import Role, caller
 from wingbeat.control import LogSource
 from wingbeat.control.artifacts import ArtifactApi
 from wingbeat.database import DatabaseUnavailable, Records
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.sdk.text.commands import command_line
 from wingbeat.server.web.asgi import ASGIApp, respond_error
 from wingbeat.server.web.markup import Child, Html, join, path, query, tag
 from wingbeat.server.web.responses import HTML, PAGE_POLICY, Request, Response, html_response, text_response
@@ -62,9 +63,10 @@ class Pages:
     """Of the same servers: the start of the `flyte` commands that the console suggests."""
 
     def console(self, request: Request) -> Response:
+        sees_paths = caller().may(Role.ADMIN, "*")
         return console_page(
-            data_folder=self.data_folder,
-            first_command=self.first_command,
+            data_folder=self.data_folder if sees_paths else "",
+            first_command=self.first_command if sees_paths else command_line("wingbeat", "run", "FILE.py", "TASK"),
             flyte_program=self.flyte_program,
             report_hosts=" ".join(self.report_hosts),
             restart_command=self.restart_command,

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from wingbeat.control.data.inputs import KICKOFF_KEY, as_the_task_sees_them
 from wingbeat.control.workflow.runs import outputs_uri
-from wingbeat.resources import ActionRecord
+from wingbeat.resources import ActionRecord, ActionType
 from wingbeat.sdk.text.words import size_text
 from wingbeat.storage import FolderStorage, ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 from wingbeat.storage.protocol import EntryUnusable
@@ -34,6 +34,8 @@ class Unreadable(Exception):
 
 
 async def load_inputs(storage: Storage, record: ActionRecord) -> Inputs:
+    if record.action_type == ActionType.CONDITION:  # The SDK names a file for it, but writes none.
+        return Inputs()
     return await _load(storage, record.input_uri, partial(with_fire_time, record))
 
 
