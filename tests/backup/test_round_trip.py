@@ -1,5 +1,7 @@
 """Backups of running servers, restored elsewhere and used through the real client."""
 
+import contextlib
+import sqlite3
 import time
 
 import httpx
@@ -9,7 +11,7 @@ from tests.backup.conftest import FIXTURE
 
 from wingbeat.backup.tables import columns_of, connect
 from wingbeat.database.migrate import load
-from wingbeat.resources import CacheStatus
+from wingbeat.resources import ActionType, CacheStatus
 
 pytestmark = [pytest.mark.client, pytest.mark.timeout(300)]
 FIRST = ["a", {"page.txt": "a"}, "aa7001"]
@@ -89,6 +91,24 @@ def test_everything_works_at_another_path(site, tmp_path, request, postgresql):
         assert time.monotonic() < deadline
     assert new.finish(fired[0])["outputs"] == ["seen"]
     assert not old.data.exists()
+
+
+@pytest.mark.slow
+def test_traces_that_ended_after_the_snapshot_of_the_database_resume_at_another_path(site, tmp_path):
+    old, new = site("old"), site("new")
+    old.up()
+    run = old.start("traced", "main", "--folder", str(tmp_path))
+    wait_for_processes(tmp_path, 1)
+    old.stop()
+    with contextlib.closing(sqlite3.connect(old.data / "wingbeat.db")) as db, db:
+        assert db.execute(f"DELETE FROM actions WHERE action_type = {ActionType.TRACE:d}").rowcount == 2
+    old.wingbeat("backup", tmp_path / "backup")
+    new.wingbeat("restore", tmp_path / "backup")
+    old.data.rename(tmp_path / "gone")
+    (tmp_path / "go").touch()
+    new.up()
+    assert new.finish(run)["outputs"] == ["7 text"]
+    assert (tmp_path / "executions").read_text().split() == ["number", "page", "page"]
 
 
 def test_a_backup_of_an_earlier_release_is_restored(site):

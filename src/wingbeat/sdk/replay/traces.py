@@ -84,10 +84,17 @@ class Traces:
         call.reused = bool(note.get("reused"))
         if not note.get("pickle") or launch.is_retried(note):
             return None
-        # After a restore at another path, only the SDK's record has the new paths.
-        if note["raw_data"] != launch.raw_data and has_outputs and note.get("returned"):
+        if not (self._has_moved(note) and has_outputs):
+            return await _outcome_in(note, launch.journal)
+        # Only the SDK's record has the new paths. A backup lacks those of the traces that ended while it was written.
+        if not self._is_unlisted(call) or (outcome := await _outcome_in(note, launch.journal)) is None:
             return None
-        return await _outcome_in(note, launch.journal)
+        old_root = _without_common_end(note["raw_data"], launch.raw_data)
+        return None if old_root.encode() in dumps(outcome.value) else outcome
+
+    def _has_moved(self, note: Entry) -> bool:
+        """Whether the trace had returned before the storage was restored at another path."""
+        return bool(note.get("returned")) and note.get("raw_data", self._launch.raw_data) != self._launch.raw_data
 
     async def _reuse(self, call: Call, offer: Offer) -> Outcome | None:
         """Copies the outcome into this journal, from which a replay and the next recovery read it."""
@@ -182,10 +189,12 @@ class Traces:
     def _note(self, call: Call) -> Entry:
         return self._launch.history.notes.get(call.name, {}) if call.earlier or call.reused else {}
 
+    def _is_unlisted(self, call: Call) -> bool:
+        return self._launch.listed and call.name not in self._launch.history.children
+
     def _lacks_record(self, call: Call) -> bool:
         """Whether the earlier launch ended before the server had it."""
-        is_missing = self._launch.listed and call.name not in self._launch.history.children
-        return call.outcome is not None and is_missing and not call.reused
+        return call.outcome is not None and self._is_unlisted(call) and not call.reused
 
     def _warn_if_handled(self, call: Call, what: str) -> None:
         if call.earlier and self._launch.went_on_after(call.earlier):
@@ -194,7 +203,8 @@ class Traces:
     def _run(self, call: Call, function: Any) -> None:
         launch, earlier, note = self._launch, call.earlier, self._note(call)
         if earlier is not None and (note or earlier.rank is not None):
-            if not launch.is_retried(note):
+            is_newer_than_backup = self._has_moved(note) and self._is_unlisted(call)
+            if not launch.is_retried(note) and not is_newer_than_backup:
                 what = f"{earlier.title} would run again, because its result could not be recorded"
                 launch.differences.mismatch(what, RECORD_ADVICE)
                 launch.check_failed()
@@ -363,3 +373,10 @@ def with_error(info: Any) -> Any:
 
 def _load(data: bytes) -> Any:
     return Unpickler(io.BytesIO(data)).load()
+
+
+def _without_common_end(path: str, other: str) -> str:
+    parts, others = path.split("/"), other.split("/")
+    while parts and others and parts[-1] == others.pop():
+        parts.pop()
+    return "/".join(parts)
