@@ -4,6 +4,7 @@ import csv
 import io
 import json
 import shutil
+import sys
 
 import pytest
 from playwright.sync_api import expect
@@ -39,7 +40,7 @@ def server(tmp_path_factory):
         run("again", "--recover", "sweep", "tune.py", "sweep", "--rates", "[0.0001, 0.01, 0.1]")
         server.flyte("run", "--name", "before", "tune.py", "train", "--config", '{"lr": 0.001}')
         server.finish("before")
-        file.write_text(file.read_text().replace("PENALTY = 0.5", "PENALTY = 0.25"))
+        file.write_text(file.read_text().replace("PENALTY = 0.5", "# Lower.\nPENALTY = 0.25"))
         run("after", "tune.py", "train", "--config", '{"lr": 0.001}')
         yield server
     finally:
@@ -66,7 +67,9 @@ def test_the_command_prints_the_table_as_text_json_and_csv(server):
     assert (rows[0]["input.config.lr"], rows[0]["commit"], rows[-1]["phase"]) == (0.01, server.commit, "failed")
     by_run = {row["run"]: row for row in rows}
     assert (by_run["after"]["commit"], by_run["before"]["commit"]) == (f"{server.commit}-dirty", server.commit)
-    assert by_run["after"]["edit"] == "tune.py:11 PENALTY = 0.25" and "edit" not in by_run["before"]
+    assert (
+        by_run["after"]["edit"] == "tune.py:12 PENALTY = 0.25; tune.py:11 # Lower." and "edit" not in by_run["before"]
+    )
 
     text = results(server, "tune.train", "--sort", "loss", "--desc", "--limit", "2", "--where", "lr<0.1")
     head, first, _, same = text.out.splitlines()
@@ -80,7 +83,8 @@ def test_the_command_prints_the_table_as_text_json_and_csv(server):
     ]
     refused = results(server, "train", "--sort", "accuracy", check=False)
     assert refused.code and "no column 'accuracy'" in refused.err and "output.loss" in refused.err
-    assert "No finished calls of trian in default/development" in results(server, "trian").out
+    assert "these tasks have: tune.sweep, tune.train" in results(server, "trian", check=False).err
+    assert len(json.loads(results(server, "train", "--where", f"commit={server.commit[:7]}", "-o", "json").out)) == 6
 
 
 def test_the_table_is_sorted_filtered_and_compared_by_keyboard(page):
@@ -109,7 +113,7 @@ def test_the_table_is_sorted_filtered_and_compared_by_keyboard(page):
     button(page, "Compare").press("Enter")
     changes = region(page, "Changes in code")
     expect(changes.locator("del")).to_have_text("PENALTY = 0.5")
-    expect(changes.locator("ins")).to_have_text("PENALTY = 0.25")
+    expect(changes.locator("ins")).to_have_text(["# Lower.", "PENALTY = 0.25"])
     expect(region(page, "Outputs")).to_contain_text("1.25")
     audit(page, "compare-calls")
     fits_a_phone(page, "compare-calls")
@@ -129,3 +133,19 @@ def test_a_call_of_a_sweep_is_rerun_with_another_input_and_its_own_code(page, se
     assert page.request.get("/wingbeat/v1/default/development/follow-ups?run=sweep").json() == [
         {"run": "again", "phase": "succeeded", "recovers": True}
     ]
+
+
+def test_a_rerun_keeps_its_edit_and_a_new_module_is_not_the_commit(server):
+    server.flyte("rerun", "after", "--name", "repeated")
+    server.finish("repeated")
+    server.run("git", "checkout", "tune.py")
+    (server.programs / "helper.py").write_text("")
+    (server.programs / "start.py").write_text(
+        "import flyte, helper, sys, tune\n"
+        "flyte.init_from_config(sys.argv[1])\n"
+        "flyte.run(tune.train, tune.Config()).wait()\n"
+    )
+    server.run(sys.executable, "start.py", server.data / "flyte.yaml")
+    imported, repeated = json.loads(results(server, "train", "--limit", "2", "-o", "json").out)
+    assert repeated["edit"].startswith("tune.py:12 PENALTY = 0.25") and repeated["run"] == "repeated"
+    assert imported["commit"] == f"{server.commit}-dirty"

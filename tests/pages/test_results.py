@@ -9,6 +9,7 @@ import random
 import pytest
 from tests.control.test_paging import database_at as database_at
 
+from wingbeat.control.masking.archive import SecretArchive
 from wingbeat.database import remove_run
 from wingbeat.database.results import remove_results
 from wingbeat.resources import CacheStatus
@@ -115,6 +116,7 @@ async def test_sorting_filtering_and_paging_agree_with_python(served):
     for sign, holds in {"<": operator.lt, "<=": operator.le, "=": operator.eq, ">": operator.gt}.items():
         assert await found(f"loss {sign} 9") == {each["n"] for each in ranked if holds(each["loss"], 9)}
     for where, holds in {
+        "model=cnn, n>=20,n<30": lambda each: each["model"] == "cnn" and 20 <= each["n"] < 30,
         "model=cnn n>=20": lambda each: each["model"] == "cnn" and each["n"] >= 20,
         'model="small cnn"': lambda each: each["model"] == "small cnn",
         "model~cnn": lambda each: "cnn" in each["model"],
@@ -133,6 +135,17 @@ async def test_durations_and_times_are_filtered_as_people_write_them(served):
         assert [row["run"] for row in await table(served, where=where)] == ["slow"], where
 
 
+async def test_times_and_durations_inside_objects_are_ordered_as_such(served):
+    stored = {"late": ("2030-01-01T01:00:00-08:00", "P2D"), "early": ("2030-01-01T12:00:00+09:00", "PT9.5S")}
+    for run, (at, wait) in stored.items():
+        await call(served, run, {"config": {"at": at, "wait": wait, "val.acc": len(run), "name": "P"}})
+    for query in ({"sort": "at"}, {"sort": "wait"}, {"sort": "val.acc", "order": "desc"}):
+        rows = await table(served, **query)
+        assert [(row["input.config.at"], row["input.config.wait"]) for row in rows] == [stored["early"], stored["late"]]
+    for where in ("at>2030-01-01T04:00Z", 'at>"2030-01-01 04:00"', "wait>1m phase=SUCCEEDED name=P"):
+        assert [row["run"] for row in await table(served, where=where)] == ["late"], where
+
+
 @pytest.mark.parametrize(
     ("query", "message"),
     [
@@ -141,13 +154,17 @@ async def test_durations_and_times_are_filtered_as_people_write_them(served):
         ({"where": "loss"}, "is not a condition"),
         ({"where": "input.n>1 or input.n<0"}, "is not a condition"),
         ({"where": "a=1 " * 21}, "at most 20"),
+        ({"where": "loss<0,5"}, "'5' is not a condition"),
+        ({"where": "loss<abc"}, "give a number"),
+        ({"where": "started<1h"}, "give a time such as"),
+        ({"where": "phase=success"}, "give one of succeeded"),
         ({"token": "x"}, "invalid page token"),
         ({"token": "0abc"}, "invalid page token"),
     ],
 )
 async def test_a_bad_request_says_what_to_change(served, query, message):
     await call(served, "r", {"n": 1}, {"n": 2, "loss": 3})
-    assert message in str(await get(served, 400, **query))
+    assert message in (await get(served, 400, **query))["message"]
 
 
 async def test_a_row_says_what_it_lacks(served):
@@ -165,6 +182,15 @@ async def test_a_secret_is_not_stored_so_no_filter_finds_it(served):
     await call(served, "r", {"url": "db://app:Kv9.can.ary@host", "by": {"Kv9.can.ary": 1}})
     assert "Kv9" not in str(await table(served))
     assert await table(served, where="url~app:") and not await table(served, where="url~app:K")
+
+
+async def test_a_value_that_becomes_a_secret_is_no_longer_found(served):
+    for number in range(3):
+        await call(served, f"r{number}", {"token": "Kv9.can.ary", "n": number}, at=number)
+    assert len(await table(served, where="token~Kv9")) == 3
+    await SecretArchive(served.db, served.vault).add(served.make.run_id("other"), [b"Kv9.can.ary"])
+    assert not await table(served, where="token~Kv9")
+    assert [(row["input.n"], row["input.token"]) for row in await table(served)] == [(n, "***") for n in "210"]
 
 
 async def test_pruned_calls_leave_no_row_and_no_column(served):

@@ -683,10 +683,11 @@ export interface ResultColumn {
   key: string;
 }
 
-/** `columns` are those of these rows, less `more_columns`. `sort` is the key of the sorted column, and `token` requests the next page. The table still lacks `unread` calls; each request adds some of them. */
+/** `columns` are those of these rows, less `more_columns`. `sort` is the key of the sorted column, and `token` requests the next page. The table still lacks `unread` calls; each request adds some of them. If the task has no finished call, `other_tasks` names those that have. */
 export interface ResultPage {
   columns: ResultColumn[];
   more_columns: number;
+  other_tasks: string[];
   rows: ResultRow[];
   sort: string;
   task: string;

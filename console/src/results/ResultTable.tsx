@@ -93,10 +93,10 @@ function Heading({ page, column }: { page: ResultPage; column: string }) {
 function Value({ column, cell }: { column: string; cell: ResultCell | null }) {
   if (!cell) return null;
   if (column === "started") return <When at={cell.text} />;
-  const text = visible(column === "duration" ? numberText(cell.kind, cell.number ?? 0) : cell.text);
+  const isRounded = column === "duration" || (cell.kind === "number" && /\.\d{7}/.test(cell.text));
   return (
-    <div className="results-value" title={text}>
-      {text}
+    <div className="results-value" title={visible(cell.text)}>
+      {isRounded ? numberText(cell.kind, cell.number ?? 0) : visible(cell.text)}
     </div>
   );
 }

@@ -15,6 +15,7 @@ from urllib.parse import quote, urlencode
 
 import click
 
+from wingbeat.cli.errors import CliError
 from wingbeat.cli.following.connection import Connection, run_options
 from wingbeat.cli.server import Json
 from wingbeat.cli.tables import table
@@ -101,6 +102,9 @@ def _fetch(connection: Connection, query: Mapping[str, str], limit: int) -> _Res
         unread, page = page["unread"], read("", limit)
     if page["unread"]:
         echo(f"{page['unread']:,} calls that have just ended are not in the table yet.", err=True)
+    if others := page["other_tasks"]:
+        message = f"{page['task']} has no finished call in {connection.project}/{connection.domain}"
+        raise CliError(f"{message}; these tasks have: {', '.join(others)}", "")
     found = _Results()
     found.add(page)
     while page["token"] and len(found.rows) < limit:
@@ -115,7 +119,7 @@ def _value(cell: Json) -> Any:
             return json.loads(cell["text"])
         case "boolean":
             return bool(cell["number"])
-        case "duration":
+        case "duration" if "P" not in cell["text"]:  # A model's ISO 8601 text stays as it is.
             return cell["number"]
         case "none" if cell["text"] == "None":
             return None
@@ -167,4 +171,4 @@ def _shown(key: str, cell: Json, action: str) -> str:
             return f"{span_words(dt.datetime.now(dt.UTC).timestamp() - cell['number'])} ago"
         case "duration":
             return span_words(cell["number"])
-    return short(cell["text"], MAX_EDIT if key in _LAST else MAX_CELL)
+    return short(cell["text"].replace("\n", " "), MAX_EDIT if key in _LAST else MAX_CELL)

@@ -71,8 +71,10 @@ def task_names(c: Connection, scope: tuple[str, str, str]) -> list[str]:
     return sorted(name for (name,) in c.query(sql, scope * 2))
 
 
-def add_results(c: Connection, calls: Sequence[tuple[ActionRecord, Mapping[str, Cell]]]) -> None:
-    """A call without cells gets no row. Nor does one that was added or pruned since its record was read."""
+def add_results(
+    c: Connection, calls: Sequence[tuple[ActionRecord, Mapping[str, Cell]]], masks: Mapping[str, str]
+) -> None:
+    """`masks` has a digest for each project. A call that was added or pruned since its record was read gets no row."""
     result, last_column = _last_id(c, "results"), _last_id(c, "result_columns")
     columns: dict[tuple[str, ...], int] = {}
     new_results: list[tuple[Any, ...]] = []
@@ -83,14 +85,17 @@ def add_results(c: Connection, calls: Sequence[tuple[ActionRecord, Mapping[str, 
         if not c.execute(claim, (*action, to_micros(record.created_at))) or not cells or not record.task:
             continue
         result += 1
-        new_results.append((result, *action))
+        new_results.append((result, *action, record.task.name, masks[record.id.project]))
         task = (*action[:3], record.task.name)
         for name, (kind, number, text) in cells.items():
             if (key := (*task, name)) not in columns:
                 columns[key] = _column_id(c, key, last_column + 1)
                 last_column = max(last_column, columns[key])
             new_cells.append((result, columns[key], int(kind), number, text))
-    c.executemany("INSERT INTO results (id, org, project, domain, run, name) VALUES (?, ?, ?, ?, ?, ?)", new_results)
+    c.executemany(
+        "INSERT INTO results (id, org, project, domain, run, name, task, mask) VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+        new_results,
+    )
     c.executemany(
         "INSERT INTO result_cells (result_id, column_id, kind, number, text) VALUES (?, ?, ?, ?, ?)", new_cells
     )
@@ -113,16 +118,33 @@ def drop_pending(c: Connection, run: RunId) -> None:
     c.execute(f"UPDATE actions SET in_results = 1 WHERE {_RUN} AND in_results = 0", astuple(run))
 
 
+def with_other_mask(c: Connection, task: TaskKey, mask: str) -> list[int]:
+    """The ids of some of the task's rows that were not masked with `mask`. Two ranges of the index, and no scan."""
+    sql = f"SELECT id FROM results WHERE {TASK} AND mask {{}} ? LIMIT {ROWS_PER_DELETE}"
+    return [id for (id,) in c.query(sql.format("<"), (*task, mask)) or c.query(sql.format(">"), (*task, mask))]
+
+
+def requeue_with_other_mask(c: Connection, task: TaskKey, mask: str) -> None:
+    """Delete some of those rows, so that their calls are added again."""
+    for id in (ids := with_other_mask(c, task, mask)):
+        (action,) = c.query("SELECT org, project, domain, run, name FROM results WHERE id = ?", (id,))
+        c.execute(f"UPDATE actions SET in_results = 0 WHERE {rows.KEY}", action)
+    _delete(c, ids)
+
+
 def has_results(c: Connection, run: RunId) -> bool:
     return bool(c.query(f"SELECT 1 FROM results WHERE {_RUN} LIMIT 1", astuple(run)))
 
 
 def remove_results(c: Connection, target: RunId | ActionId) -> None:
-    """Delete an action's row, or the next `ROWS_PER_DELETE` rows of a run, and the columns that become empty."""
+    """Delete an action's row, or the next `ROWS_PER_DELETE` rows of a run."""
     where = rows.KEY if isinstance(target, ActionId) else _RUN
-    ids = [
-        id for (id,) in c.query(f"SELECT id FROM results WHERE {where} LIMIT ?", (*astuple(target), ROWS_PER_DELETE))
-    ]
+    found = c.query(f"SELECT id FROM results WHERE {where} LIMIT {ROWS_PER_DELETE}", astuple(target))
+    _delete(c, [id for (id,) in found])
+
+
+def _delete(c: Connection, ids: Sequence[int]) -> None:
+    """The rows, and the columns that become empty."""
     if not ids:
         return
     among = f"IN ({', '.join('?' * len(ids))})"

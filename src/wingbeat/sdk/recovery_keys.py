@@ -11,5 +11,6 @@ LABEL_OBSERVE = "wingbeat.dev/observe"
 """If `true`, the run records the files and addresses that each task uses, for later recoveries."""
 LABEL_COMMIT = "wingbeat.dev/commit"
 """The Git commit of the run's code. The client plugin sets it, unless the user has."""
+COMMIT_LENGTH = 12
 ANNOTATION_PLAN = "wingbeat.dev/recovery-plan"
 """The `receipt` of the plan that the user saw. The server takes it off the run."""

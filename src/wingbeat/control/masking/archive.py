@@ -61,6 +61,11 @@ class SecretArchive:
             return await self._read("SELECT sealed FROM secret_values", ())
         return await self._read("SELECT sealed FROM secret_values WHERE project = ?", (project,))
 
+    def digest_of(self, values: Iterable[bytes]) -> str:
+        """Equal for equal sets of values. Without the key, it confirms no guess."""
+        digests = sorted(hmac.digest(self._digest_key, value, "sha256") for value in values)
+        return hmac.digest(self._digest_key, b"".join(digests), "sha256").hex()[:16] if digests else ""
+
     def _seal(self, value: bytes) -> bytes:
         nonce = os.urandom(_NONCE_BYTES)
         return nonce + self._cipher.encrypt(nonce, value, None)

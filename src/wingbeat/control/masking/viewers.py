@@ -120,6 +120,9 @@ class Viewers:
         values = current | await self._archive.of_project(project)
         return await asyncio.to_thread(mask_of, values) if values else NO_MASK
 
+    def digest_of(self, mask: Mask) -> str:
+        return self._archive.digest_of(mask.values)
+
     async def _masked_file(self, uri: str, data: bytes) -> bytes:
         if not (mask := await self._mask_of_file(uri)):
             return data

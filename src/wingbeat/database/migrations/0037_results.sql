@@ -11,8 +11,12 @@ CREATE TABLE results (
   domain TEXT NOT NULL,
   run TEXT NOT NULL,
   name TEXT NOT NULL,
+  task TEXT NOT NULL,
+  -- A keyed digest of the secrets that were masked in its cells.
+  mask TEXT NOT NULL,
   UNIQUE (org, project, domain, run, name)
 );
+CREATE INDEX results_by_mask ON results (org, project, domain, task, mask);
 
 CREATE TABLE result_columns (
   id BIGINT PRIMARY KEY,

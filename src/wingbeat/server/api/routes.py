@@ -147,7 +147,7 @@ class Console:
     @cached_property
     def result_index(self) -> ResultIndex:
         edits = Edits(self.db, self.code_viewer)
-        return ResultIndex(self.db, self.unmasked_storage, edits, self.files.viewers.mask_of_project)
+        return ResultIndex(self.db, self.unmasked_storage, edits, self.files.viewers)
 
     @cached_property
     def code_viewer(self) -> CodeViewer:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import hashlib
 import json
@@ -14,6 +15,7 @@ from typing import Any
 import msgspec
 from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.task.common_pb2 import Inputs, Outputs
+from pydantic import TypeAdapter
 
 from wingbeat.database.results import Cell, Kind
 from wingbeat.sdk.values.metadata import keys_of, time_of
@@ -26,6 +28,9 @@ MAX_VALUES = 100
 MAX_DEPTH = 8
 MAX_TEXT = 250
 _PLAIN_KEY = re.compile(r"[\w@/%+-]+")
+_ISO_TIME = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]{8,20}(Z|[+-][\d:]{5})?")
+_ISO_DURATION = re.compile(r"-?P(\d+Y)?(\d+D)?(T[\d.HMS]{2,40})?")
+_ADAPTERS: dict[type, TypeAdapter[Any]] = {each: TypeAdapter(each) for each in (dt.datetime, dt.timedelta)}
 
 Cells = dict[str, Cell]
 
@@ -58,8 +63,18 @@ def _flattened(name: str, value: Any, depth: int) -> Iterator[tuple[str, Cell]]:
     if isinstance(value, Mapping) and value and depth < MAX_DEPTH:
         for key, member in value.items():
             yield from _flattened(f"{name}.{_key_text(key)}", member, depth + 1)
-    elif (found := cell_of(value)) is not None:
+    elif (found := _ordered(value) if isinstance(value, str) else cell_of(value)) is not None:
         yield shortened(name), found
+
+
+def _ordered(text: str) -> Cell:
+    """A dataclass or model stores its times and durations as ISO 8601 text."""
+    for pattern, type in ((_ISO_TIME, dt.datetime), (_ISO_DURATION, dt.timedelta)):
+        if pattern.fullmatch(text):
+            with contextlib.suppress(ValueError, OverflowError):
+                if cell := cell_of(_ADAPTERS[type].validate_python(text)):
+                    return cell._replace(text=text)
+    return text_cell(text)
 
 
 def _key_text(key: object) -> str:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
@@ -18,10 +18,11 @@ from google.protobuf.message import DecodeError
 from wingbeat.concurrency.pacing import BATCH
 from wingbeat.concurrency.readers import reading
 from wingbeat.control.masking.messages import MessageMask
+from wingbeat.control.masking.viewers import Viewers
 from wingbeat.control.workflow.runs import outputs_uri
 from wingbeat.database import Database, DatabaseUnavailable, get_record
 from wingbeat.database.records import TOPIC
-from wingbeat.database.results import TaskKey, add_results, pending_calls
+from wingbeat.database.results import TaskKey, add_results, pending_calls, requeue_with_other_mask, with_other_mask
 from wingbeat.plugins.common.mask import Mask
 from wingbeat.resources import ROOT_ACTION, ActionRecord, RunId
 from wingbeat.sdk.recovery_keys import LABEL_COMMIT
@@ -45,10 +46,11 @@ class ResultIndex:
     """Each finished call that ran gets exactly one row, whichever replicas add it and however often they are stopped.
 
     A step does no work for this. Calls are added when the server is quiet, or when their task's table is requested.
-    Values are masked with all secrets of their project before they are stored, because viewers sort and filter them."""
+    Values are masked with all secrets of their project before they are stored, because viewers sort and filter them.
+    When those secrets have changed, a request first removes its task's rows, which are then added again."""
 
-    def __init__(self, db: Database, storage: Storage, edits: Edits, mask_of: Callable[[str], Awaitable[Mask]]) -> None:
-        self._db, self._storage, self._edits, self._mask_of = db, storage, edits, mask_of
+    def __init__(self, db: Database, storage: Storage, edits: Edits, viewers: Viewers) -> None:
+        self._db, self._storage, self._edits, self._viewers = db, storage, edits, viewers
 
     async def run(self) -> None:
         changed = asyncio.Event()
@@ -71,6 +73,9 @@ class ResultIndex:
 
     async def catch_up(self, task: TaskKey) -> None:
         """Add the newest calls of a task, for a limited time. Raises StorageUnavailable and DatabaseUnavailable."""
+        mask = self._viewers.digest_of(await self._viewers.mask_of_project(task[1]))
+        while await self._db.read(lambda c: with_other_mask(c, task, mask)):
+            await self._db.write(lambda c: requeue_with_other_mask(c, task, mask))
         deadline = time.monotonic() + SECONDS_PER_REQUEST
         while await self._add_batch(task) and time.monotonic() < deadline:
             pass
@@ -80,7 +85,8 @@ class ResultIndex:
         calls = await self._db.read(lambda c: pending_calls(c, task, BATCH))
         if not calls:
             return False
-        masks = {project: await self._mask_of(project) for project in {call.id.project for call in calls}}
+        projects = {call.id.project for call in calls}
+        masks = {project: await self._viewers.mask_of_project(project) for project in projects}
         origins = await self._origins((call.id.run_id for call in calls), masks)
         calls = [call for call in calls if call.id.run_id in origins]
         uris = {uri for call in calls for uri in (call.input_uri, outputs_uri(call)) if uri}
@@ -92,7 +98,8 @@ class ResultIndex:
             return _facts(call, *origins[call.id.run_id]) | values
 
         found = await asyncio.to_thread(lambda: [(call, row(call)) for call in calls])
-        await self._db.write(partial(add_results, calls=found))
+        digests = {project: self._viewers.digest_of(mask) for project, mask in masks.items()}
+        await self._db.write(partial(add_results, calls=found, masks=digests))
         return True
 
     async def _origins(

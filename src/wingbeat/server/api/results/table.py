@@ -56,7 +56,8 @@ class ResultRow(TypedDict):
 
 class ResultPage(TypedDict):
     """`columns` are those of these rows, less `more_columns`. `sort` is the key of the sorted column, and `token`
-    requests the next page. The table still lacks `unread` calls; each request adds some of them."""
+    requests the next page. The table still lacks `unread` calls; each request adds some of them.
+    If the task has no finished call, `other_tasks` names those that have."""
 
     task: str
     columns: list[ResultColumn]
@@ -65,6 +66,7 @@ class ResultPage(TypedDict):
     sort: str
     token: str
     unread: int
+    other_tasks: list[str]
 
 
 def find_task(c: Connection, query: ResultsQuery) -> TaskKey:
@@ -80,15 +82,23 @@ def result_page(c: Connection, task: TaskKey, query: ResultsQuery) -> ResultPage
     """Raises InvalidRequest and BadQuery."""
     conditions = parse_conditions(query.where)
     page = ResultPage(
-        task=task[3], columns=[], more_columns=0, rows=[], sort=STARTED, token="", unread=count_pending(c, task)
+        task=task[3],
+        columns=[],
+        more_columns=0,
+        rows=[],
+        sort=STARTED,
+        token="",
+        unread=count_pending(c, task),
+        other_tasks=[],
     )
     _, started = _column(c, task, STARTED)
     if started == _ABSENT:
-        return page
+        return page if page["unread"] else page | {"other_tasks": task_names(c, query.scope)[:_NAMED_IN_ERRORS]}
     page["sort"], sorted_id = _column(c, task, query.sort or STARTED)
     named, filters, params = {sorted_id}, ["1 = 1"], []
     for condition in conditions:
         _, column = _column(c, task, condition.column)
+        condition.check(_kinds(c, column))
         sql, values = condition.sql(column, "s.result_id")
         named.add(column)
         filters.append(sql)
@@ -108,13 +118,19 @@ def _column(c: Connection, task: TaskKey, name: str) -> tuple[str, int]:
     found = found or c.query(f"{by_key} IN (?, ?) ORDER BY id", (*task, INPUT + name, OUTPUT + name))
     if not found:
         known = c.query(f"SELECT name, id FROM result_columns WHERE {TASK} ORDER BY id", task)
-        if not (found := [row for row in known if row[0].endswith(f".{name}")]):
+        ending = f".{name}".replace('"', "")
+        if not (found := [row for row in known if f".{row[0]}".replace('"', "").endswith(ending)]):
             raise InvalidRequest(
                 f"the results of {task[3]} have no column {name[:100]!r}; they have {_some([key for key, _ in known])}"
             )
     if len(found) > 1:
         raise InvalidRequest(f"several columns are called {name!r}; name one of {_some([key for key, _ in found])}")
     return found[0][0], found[0][1]
+
+
+def _kinds(c: Connection, column: int) -> list[Kind]:
+    sql = "SELECT 1 FROM result_cells WHERE column_id = ? AND kind = ? LIMIT 1"
+    return [kind for kind in Kind if c.query(sql, (column, int(kind)))]
 
 
 def _some(names: Sequence[str]) -> str:
