@@ -126,7 +126,8 @@ class StepStream(asyncio.Protocol):
             setattr(message.task.id, field, getattr(action.task.task_template.id, field))
         if action.cache_key:
             message.task.cache_key.value = action.cache_key
-        message.task.queue = action.queue or ""
+        queue_field = "queue" if hasattr(message.task, "queue") else "cluster"  # Its name in SDK 2.5.5.
+        setattr(message.task, queue_field, action.queue or "")
         return request
 
     def _send(self, message: Any) -> None:
