@@ -133,14 +133,16 @@ def test_a_browser_logs_in_at_the_web_ui_and_the_app_sees_no_session(team, http)
 def test_a_browser_logs_in_by_path_where_that_was_chosen(team, http):
     name, key = team.user({"default": "viewer"})
 
-    def serves():
+    def leads_to_host_name():
         with contextlib.suppress(httpx.TransportError):
-            return http.get(own_url(http, "open")).is_success
+            response = http.get("/closed/", headers=HTML)
+            return response.headers["location"].startswith(own_url(http, "closed")) if response.is_redirect else None
 
     def restart(option):
+        """The running proxy keeps its routes until the new server has taken over the apps."""
         team.wingbeat("stop", "--keep-tasks")
         team.up(option)
-        until(serves)
+        until(lambda: leads_to_host_name() is option.startswith("--no-"))
 
     try:
         restart("--apps-path-logins")
