@@ -83,6 +83,12 @@ def test_every_stored_file_can_be_told_apart_and_downloaded(page, flows):
     assert download("o2[11]", "09.txt").path().read_text() == "content of c/09.txt"
 
 
+def test_long_lists_are_compared_at_their_first_difference(page, flows):
+    finished(flows, "scores", "--last", "-1")
+    page.goto(finished(flows, "scores", "--last", "-2") + "/compare")
+    expect(region(page, "Outputs").locator("pre")).to_have_text([f"First difference, at [120]: {n}" for n in (-1, -2)])
+
+
 def test_all_inputs_of_a_task_are_in_view(page, flows):
     flows.flyte("deploy", "findable.py", "env")
     page.goto(f"{PROJECT}/tasks/findable.wide")

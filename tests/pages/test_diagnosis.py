@@ -156,6 +156,24 @@ async def test_a_comparison_sees_changes_that_its_text_cuts_off(served):
     assert "was deleted" in (await get(served, "compare", run="new", base="old"))["inputs"]["problem"]
 
 
+async def test_a_comparison_shows_a_difference_that_the_texts_leave_out(served):
+    def values(n):
+        items = [*range(120), n, 0]
+        wide = {f"k{index}": n * (index == 250) for index in range(300)}
+        return {"items": items, "config": {"rows": [{"a": items}]}, "text": f"{'x' * 5000}{n}", "wide": wide}
+
+    await finished(served, "old", **values(1))
+    await finished(served, "new", at=2, **values(2))
+    found = (await get(served, "compare", run="new", base="old"))["inputs"]["values"]
+    for side, n in (("before", 1), ("after", 2)):
+        assert {each["name"]: each[side] for each in found} == {
+            "items": f"First difference, at [120]:\n{n}",
+            "config.rows": f"First difference, at [0].a[120]:\n{n}",
+            "text": f"First difference, at character 5,001:\n…{'x' * 100}{n}",
+            "wide": f"First difference, at .k250:\n{n}",
+        }
+
+
 async def test_the_field_that_differs_is_marked_and_not_its_whole_object(served):
     same = {"name": "a", "layers": {"depth": 3, "width": 8}}
     await finished(served, "old", config={**same, "gone": None}, same=same, kind=same)

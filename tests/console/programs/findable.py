@@ -62,5 +62,10 @@ async def store() -> tuple[Model, Dir, list[File], pd.DataFrame]:
 
 
 @env.task
+async def scores(last: int) -> list[int]:
+    return [*range(120), last]
+
+
+@env.task
 async def wide(a: int, b: int, c: int, d: int, e: int, f: int, g: int, h: int, ninth: int) -> None:
     pass

@@ -18,6 +18,7 @@ from wingbeat.database import Connection, Database, Records, get_blob
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionRecord, ActionType, CacheStatus, RunId
 from wingbeat.server.api import literals
 from wingbeat.server.api.failures import FAILED
+from wingbeat.server.api.first_difference import first_difference
 from wingbeat.server.api.query import CompareQuery
 from wingbeat.server.api.runs import Summary, summary
 from wingbeat.server.api.stored_values import Loader, Unreadable, load_inputs, load_outputs
@@ -122,7 +123,10 @@ def _differences(old: Mapping[str, Literal], new: Mapping[str, Literal], prefix:
         if any(each["changed"] for each in fields) and len(found) + len(fields) <= literals.MAX_VALUES:
             found += fields
         else:
-            found.append(Difference(name=prefix + name, before=_text(a), after=_text(b), changed=changed))
+            before, after = _text(a), _text(b)
+            if changed and before == after and a is not None and b is not None:
+                before, after = first_difference(a, b, lambda x, y: _digest(x) != _digest(y)) or (before, after)
+            found.append(Difference(name=prefix + name, before=before, after=after, changed=changed))
     return found
 
 
