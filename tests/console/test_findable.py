@@ -26,12 +26,12 @@ def finished(flows, task, *arguments):
     return f"{PROJECT}/runs/{run}"
 
 
-def test_an_attempt_has_neither_the_error_nor_the_line_of_a_later_one(page, flows, tmp_path):
+def test_an_attempt_has_its_own_error_and_line(page, flows, tmp_path):
     page.goto(finished(flows, "twice", "--marker", str(tmp_path / "marker")) + "?view=code")
     expect(page.locator("[data-failed]")).to_contain_text("the second error")
     page.get_by_label("Attempt", exact=True).select_option("1")
     expect(region(page, "Action")).to_contain_text("the first error")
-    expect(page.locator("[data-failed]")).to_have_count(0)
+    expect(page.locator("[data-failed]")).to_contain_text("the first error")
     expect(region(page, "Action")).not_to_contain_text("the second error")
     expect(region(page, "First failure")).not_to_contain_text("the first error")
 

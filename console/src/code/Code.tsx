@@ -18,10 +18,7 @@ export default function Code({ tree }: { tree: Tree }) {
   const [selected] = useSelected();
   const [{ file, attempt }, update] = useUrlState();
   const [whole, setWhole] = useState(false);
-  const node = tree.nodes.get(selected);
-  const query = useCode(selected, node?.end !== Infinity, file);
-  // The failed line is that of the last attempt.
-  const isEarlier = !!attempt && Number(attempt) < (node?.action?.attempts ?? 0);
+  const query = useCode(selected, tree.nodes.get(selected)?.end !== Infinity, file, attempt);
   return (
     <Loaded query={query}>
       {(view) => {
@@ -47,9 +44,7 @@ export default function Code({ tree }: { tree: Tree }) {
               {view.problem && <Notice state="waiting">{visible(view.problem)}</Notice>}
               {view.earlier && <span className="dim">{visible(summary(view))}</span>}
             </Stack>
-            {view.lines.length > 0 && (
-              <Listing key={view.file} {...view} failure={isEarlier ? null : view.failure} folded={changed && !whole} />
-            )}
+            {view.lines.length > 0 && <Listing key={view.file} {...view} folded={changed && !whole} />}
             {selected !== tree.root.id && (
               <div className="code-recovery" tabIndex={view.earlier ? 0 : undefined}>
                 <Recovered ended={tree.root.action?.end?.toString()} />

@@ -102,7 +102,11 @@ class CodeViewer:
             except NoSources as error:
                 view["problem"] = f"It cannot be compared with run {earlier}. {error}"
         mask = await self._masks.of(task.id.run_id)
-        failure = with_frames(record, task).error
+        if 0 < query.attempt < record.attempts:
+            attempts = await self._records.attempts(record.id)
+            failure = next((each.error for each in attempts if each.attempt == query.attempt), None)
+        else:
+            failure = with_frames(record, task).error
         await asyncio.to_thread(_fill, view, old, new, query.file, code, failure, mask)
         return view
 

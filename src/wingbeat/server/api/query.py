@@ -106,9 +106,11 @@ class CompareQuery(ActionQuery, frozen=True, kw_only=True):
 class CodeQuery(ActionQuery, frozen=True):
     """Without `file`, it is the one that failed, else one that changed, else the task's own.
 
-    Changes are relative to `base_action` of the run `base`, or without that to the run that this one recovers."""
+    Changes are relative to `base_action` of the run `base`, or without that to the run that this one recovers.
+    The failed line is that of `attempt`, or without that the action's."""
 
     file: str = ""
+    attempt: Annotated[int, msgspec.Meta(ge=0, le=10**6)] = 0
     base: str = ""
     base_action: str = ROOT_ACTION
 
