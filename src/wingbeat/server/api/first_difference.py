@@ -20,7 +20,7 @@ def first_difference(a: Literal, b: Literal, differ: Callable[[Literal, Literal]
     for _ in range(literals.MAX_DEPTH):
         left, right = _whole_text(a), _whole_text(b)
         if left is not None and right is not None:
-            at = len(os.path.commonprefix([left, right]))
+            at = len(os.path.commonprefix([left, right]))  # noqa: RUF071 (they are no paths)
             where = f"{place}, character {at + 1:,}".removeprefix(", ")
             return _shown(where, _around(left, at)), _shown(where, _around(right, at))
         old, new = _parts(a), _parts(b)
