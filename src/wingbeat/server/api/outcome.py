@@ -149,6 +149,8 @@ def _passed_on(child: ActionRecord, parent: ActionRecord) -> bool:
     """The SDK raises a child's error in its parent with the same message, or for a timeout with the child's name."""
     if parent.error is None:
         return False
+    if child.action_type == ActionType.CONDITION and parent.error.code == "ConditionTimedoutError":
+        return f"'{child.name}'" in parent.error.message[:MAX_ERROR]
     theirs = words.error_line(child.error)[1] if child.error else None
     same_code = child.error is not None and child.error.code == parent.error.code
     same_text = theirs == words.error_line(parent.error)[1]
