@@ -14,7 +14,8 @@ from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.data.cachekeys import inputs_hash, key_orders
-from wingbeat.database import Connection, Database, Records, get_blob
+from wingbeat.control.rpc.names import missing_action, missing_run
+from wingbeat.database import Connection, Database, get_blob, get_record
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionRecord, ActionType, CacheStatus, RunId
 from wingbeat.server.api import literals
 from wingbeat.server.api.failures import FAILED
@@ -82,7 +83,7 @@ class Comparison(TypedDict):
 
 async def compare(db: Database, storage: Storage, query: CompareQuery) -> Comparison:
     ids = RunId(*query.scope, query.base).action(query.base_action), query.action_id
-    before, after = [await Records(db).get(id) for id in ids]
+    before, after = await db.read(lambda c: [_record(c, id) for id in ids])
     code = await db.read(lambda c: differences(_code(c, before.spec_digest), _code(c, after.spec_digest)))
     return {
         "before": summary(before),
@@ -163,6 +164,12 @@ def _nesting(value: Literal) -> list[object]:
 
 def template_of(c: Connection, digest: str) -> TaskTemplate:
     return TaskSpec.FromString(get_blob(c, digest) or b"").task_template
+
+
+def _record(c: Connection, id: ActionId) -> ActionRecord:
+    if (record := get_record(c, id)) is None:
+        raise missing_run(id.run_id) if id.action == ROOT_ACTION else missing_action(id)
+    return record
 
 
 def _code(c: Connection, digest: str) -> dict[str, str]:
