@@ -342,6 +342,14 @@ def test_add_and_revoke_a_key_of_an_app(page, shop):
     assert key not in page.content()
     table_row(page, "billing").scroll_into_view_if_needed()
     audit(page, "app-keys")
+
+    dialog, same = open_dialog(page, "Revoke", {}), {**SCOPE, "name": "web", "key": "billing"}
+    for route in ("remove-key", "add-key"):
+        httpx.post(f"{shop.url}/wingbeat/apps/{route}", json=same).raise_for_status()
+    button(dialog, "Revoke").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("Someone has replaced the key billing")
+    assert len(httpx.post(f"{shop.url}/wingbeat/apps/keys").json()) == 1
+    page.reload()
     confirm(page, "Revoke")
     expect(region(page, "API keys")).to_contain_text("no API keys")
     assert httpx.post(f"{shop.url}/wingbeat/apps/keys").json() == []

@@ -231,6 +231,28 @@ def test_a_dialog_outlives_a_secret_that_someone_deletes(page, team):
     expect(page.locator("main :focus")).to_have_count(1)
 
 
+def test_an_old_dialog_does_not_delete_a_new_secret_of_the_same_name(page, team):
+    secret = {"id": {**SCOPE, "name": "rotated"}}
+    team.rpc(team.owner, "secret.SecretService/CreateSecret", **secret, secretSpec={"stringValue": "old"})
+    log_in(page, team, f"{PROJECT}/secrets", ADMIN)
+    dialog = open_dialog(page, "Delete", {}, table_row(page, "rotated"))
+    team.rpc(team.owner, "secret.SecretService/DeleteSecret", **secret)
+    team.rpc(team.owner, "secret.SecretService/CreateSecret", **secret, secretSpec={"stringValue": "new"})
+    button(dialog, "Delete").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("anew in the meantime")
+    assert "secret" in team.rpc(team.owner, "secret.SecretService/GetSecret", **secret)
+    team.rpc(team.owner, "secret.SecretService/DeleteSecret", **secret)
+
+
+def test_a_second_abort_shows_the_first(page, team):
+    log_in(page, team, f"{PROJECT}/runs/{start(team, 'release', 'twice-aborted')}", ADMIN)
+    dialog = open_dialog(page, "Abort", {"Reason": "mine"})
+    team.flyte("abort", "run", "twice-aborted", "--reason", "theirs")
+    heading_says(page, "Aborted")
+    button(dialog, "Abort").click()
+    acknowledge(page, "had already aborted run twice-aborted: theirs")
+
+
 def test_a_late_abort_and_a_late_pause_say_what_happened(page, team):
     log_in(page, team, f"{PROJECT}/runs/{start(team, 'release', 'late')}", ADMIN)
     expect(button(page, "Jump to signal")).to_be_visible(timeout=90_000)

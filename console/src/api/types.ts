@@ -677,7 +677,7 @@ export interface ResultCell {
   text: string;
 }
 
-/** `key` starts with `input.` or `output.`, or names a fact about the call. A column is `constant` if all calls of the task that have it agree, and no call of this page lacks it, except the outputs of one that failed. */
+/** `key` starts with `input.` or `output.`, or names a fact about the call. A column is `constant` if all calls of the task that have it agree, and no call of this page lacks it. Masked values may differ. */
 export interface ResultColumn {
   constant: boolean;
   key: string;

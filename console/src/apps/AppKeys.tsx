@@ -10,11 +10,13 @@ import { Section } from "../ui/layout";
 import { NewKey } from "../ui/NewKey";
 import { Empty, Loaded } from "../ui/states";
 
+const listKeys = () => post<AppKey[]>("/wingbeat/apps/keys", {});
+
 export function AppKeys() {
   const app = useNamed();
   const query = useQuery({
     queryKey: ["app keys"],
-    queryFn: () => post<AppKey[]>("/wingbeat/apps/keys", {}),
+    queryFn: listKeys,
     refetchInterval: 10_000,
   });
   const opensApp = (key: AppKey) =>
@@ -54,8 +56,13 @@ export function AppKeys() {
   );
 }
 
-function Revoke({ project, domain, app, name }: AppKey) {
+function Revoke({ project, domain, app, name, created_at: created }: AppKey) {
   async function revoke(_: Fields, key: string) {
+    const now = (await listKeys()).find(
+      (each) => each.project === project && each.domain === domain && each.app === app && each.name === name,
+    );
+    if (now && now.created_at !== created)
+      throw new Error(`Someone has replaced the key ${name} in the meantime. Nothing was changed.`);
     await post("/wingbeat/apps/remove-key", { project, domain, name: app, key: name }, key);
     return `Revoked ${name}.`;
   }

@@ -29,22 +29,25 @@ export function Abort({ label, title, abort }: Props) {
 }
 
 /** The server accepts the abort of an action that has ended. For the user, that abort has failed. */
-async function outcome(actionId: { run: RunId; name: string }, subject: string) {
+async function outcome(actionId: { run: RunId; name: string }, subject: string, reason: string) {
   const { details } = await flyte.runs("getActionDetails", { actionId });
   const phase = phaseOf(details?.status?.phase);
   if (isTerminal(phase) && phase !== "aborted")
     throw new Error(`Too late: ${subject} had already ${phaseWords(phase)}.`);
+  const { reason: recorded = reason, abortedBy } = details?.abortInfo ?? {};
+  const by = abortedBy?.user?.id?.subject;
+  if (recorded !== reason) return `${by ?? "Someone"} had already aborted ${subject}: ${recorded}`;
   return `Aborted ${subject}.`;
 }
 
 export async function abortAction(actionId: { run: RunId; name: string }, reason: string, key: string) {
   await flyte.runs("abortAction", { actionId, reason }, key);
-  return outcome(actionId, "the action");
+  return outcome(actionId, "the action", reason);
 }
 
 export async function abortRun(runId: RunId, reason: string, key: string) {
   await flyte.runs("abortRun", { runId, reason }, key);
-  return outcome({ run: runId, name: ROOT_ACTION }, `run ${runId.name}`);
+  return outcome({ run: runId, name: ROOT_ACTION }, `run ${runId.name}`, reason);
 }
 
 /** Tries every run, and reports on each. */
