@@ -6,10 +6,11 @@ import asyncio
 import contextlib
 import posixpath
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from typing import Any, cast
 from urllib.parse import unquote
 
+import msgspec
 from cachetools import TTLCache
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from google.protobuf.message import DecodeError
@@ -70,10 +71,25 @@ class Viewers:
         )
 
     async def json(self, project: str, response: Any) -> Any:
-        """The response of a route about `project`."""
-        if not (mask := await self._mask(project)):
+        """The response of a route about `project`, or without one a list of objects that each name theirs."""
+        if not project and not caller().may(Role.RUNNER, ALL_PROJECTS):
+            return await self._json_of_projects(response)
+        if not (mask := await self.mask_for_caller(project)):
             return response
         return await asyncio.to_thread(MessageMask(mask, self._storage.base_uri).json, response)
+
+    async def _json_of_projects(self, response: Any) -> Any:
+        plain = msgspec.json.decode(msgspec.json.encode(response))
+        objects = list(_with_project(plain))
+        masks = {name: await self.mask_for_caller(name) for name in {each["project"] for each in objects}}
+
+        def mask_objects() -> None:
+            for each in objects:
+                if mask := masks[each["project"]]:
+                    each.update(MessageMask(mask, self._storage.base_uri).json(each))
+
+        await asyncio.to_thread(mask_objects)
+        return plain
 
     async def intercept_unary(self, call_next: Callable[[Any, Any], Awaitable[Any]], request: Any, ctx: Any) -> Any:
         response = await call_next(request, ctx)
@@ -88,11 +104,11 @@ class Viewers:
                 yield await self._message(project, message)
 
     async def _message(self, project: str, message: Any) -> Any:
-        if not (mask := await self._mask(project)):
+        if not (mask := await self.mask_for_caller(project)):
             return message
         return await asyncio.to_thread(MessageMask(mask, self._storage.base_uri).response, message)
 
-    async def _mask(self, project: str) -> Mask:
+    async def mask_for_caller(self, project: str) -> Mask:
         principal = caller()
         if not project or principal.may(Role.RUNNER, project) or not principal.may(Role.VIEWER, project):
             return NO_MASK
@@ -105,7 +121,7 @@ class Viewers:
             return NO_MASK
         owner = self._locations.owner(uri) or ALL_PROJECTS
         if owner != ALL_PROJECTS:
-            return await self._mask(owner)
+            return await self.mask_for_caller(owner)
         if any(role >= Role.RUNNER for role in principal.roles.values()):
             return NO_MASK
         return await self.mask_of_project(ALL_PROJECTS)
@@ -161,6 +177,15 @@ class _ViewedStorage:
 def _normalized(uri: str) -> str:
     """However the caller has spelled it."""
     return posixpath.normpath(unquote(uri)).lower()
+
+
+def _with_project(value: Any) -> Iterator[dict[str, Any]]:
+    """The outermost objects of a JSON value that name a project."""
+    if isinstance(value, dict) and isinstance(value.get("project"), str) and value["project"]:
+        yield value
+    elif isinstance(value, dict | list):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from _with_project(each)
 
 
 def _viewed_project(request: Any, method: Any) -> str:

@@ -13,7 +13,8 @@ from wingbeat.common.text import TERMINAL_CODES, as_displayed
 from wingbeat.control.data.logs import instead_of_log
 from wingbeat.database import Records
 from wingbeat.logs import LogLine, LogSource, PageRequest, open_log
-from wingbeat.logs.base import Entry
+from wingbeat.logs.base import Entry, Log, Page, searchable
+from wingbeat.plugins.common.mask import Mask
 from wingbeat.resources import ActionId
 from wingbeat.server.api.query import LogQuery
 from wingbeat.server.api.runs import chosen_record
@@ -58,13 +59,34 @@ class LogPage(TypedDict):
     more: bool
 
 
-async def log_page(records: Records, source: LogSource, query: LogQuery) -> LogPage:
+async def log_page(records: Records, source: LogSource, query: LogQuery, mask: Mask) -> LogPage:
     record = await records.get(query.action_id)
     request = PageRequest(query.limit, query.search, query.start, query.before)
-    entries, more = await open_log(source, record.id, query.attempt).page(request)
+    entries, more = await _masked_page(open_log(source, record.id, query.attempt), request, mask)
     if not entries and not await source.available(record.id, query.attempt):
         return {"lines": _lines(enumerate(instead_of_log(record)), join=False), "more": False}
     return {"lines": await asyncio.to_thread(_lines, entries, join=not query.search, search=query.search), "more": more}
+
+
+async def _masked_page(log: Log, request: PageRequest, mask: Mask) -> Page:
+    """Lines are masked before they are searched or cut. Otherwise a search would spell out a secret."""
+    if not mask:
+        return await log.page(request)
+
+    def visible(entries: list[Entry]) -> list[Entry]:
+        masked = [(position, line._replace(text=mask.text(line.text))) for position, line in entries]
+        return [entry for entry in masked if request.search.lower() in searchable(entry[1].text)]
+
+    is_forward, found, more = request.start is not None, list[Entry](), True
+    rest = request._replace(limit=max(request.limit + 1, BATCH))
+    while more and len(found) <= request.limit:
+        entries, more = await log.page(rest)
+        if not entries:
+            break
+        kept = await asyncio.to_thread(visible, entries)
+        found = found + kept if is_forward else kept + found
+        rest = rest._replace(start=entries[-1][0] + 1) if is_forward else rest._replace(before=entries[0][0])
+    return Page(found[: request.limit] if is_forward else found[-request.limit :], len(found) > request.limit)
 
 
 def _lines(entries: Iterable[Entry], *, join: bool, search: str = "") -> list[PagedLine]:

@@ -56,6 +56,7 @@ from wingbeat.server.api.failures import Failures, RunFailures, run_failures
 from wingbeat.server.api.follow_ups import FollowUp, follow_ups_of
 from wingbeat.server.api.input_index import InputMatches, Summaries
 from wingbeat.server.api.jobs import Job, JobList, job_list
+from wingbeat.server.api.logs import LogPage, log_page
 from wingbeat.server.api.outcome import Outcome, outcome
 from wingbeat.server.api.overview import Overview, overview
 from wingbeat.server.api.progress import Output, Progress, output, progress
@@ -166,10 +167,14 @@ class Console:
         return RunDetails(self.db, self.records, self.storage)
 
     async def run_list(self, query: q.RunsQuery) -> runs.RunPage:
-        page = await runs.runs(self.db, query)
+        page = await runs.runs(self.db, query, self.files.viewers.mask_for_caller)
         if query.details:
             await self.run_details.add_to(page["runs"])
         return page
+
+    async def log(self, query: q.LogQuery) -> LogPage:
+        mask = await self.files.viewers.mask_for_caller(query.project)
+        return await log_page(self.records, self.logs, query, mask)
 
     async def session(self, query: q.NoQuery) -> Session:
         roles = {project: str(role) for project, role in caller().roles.items()}
@@ -271,7 +276,7 @@ V1.json(GET, f"{IN}/outcome", viewer(), q.ActionQuery, Outcome, lambda c, r: out
 V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, Console.why)
 V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, Console.story)
 V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: action.values(c.records, c.storage, r))
-V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.log_page(c.records, c.logs, r))
+V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, LogPage, Console.log)
 V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: c.files.listing(r))
 V1.json(GET, f"{IN}/file", viewer(), q.FileQuery, Response, lambda c, r: c.files.content(r))
 V1.json(GET, f"{IN}/triggers", viewer(), q.TriggersQuery, list[Trigger], Console.triggers)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import datetime as dt
 import re
+from collections.abc import Awaitable, Callable, Mapping
 from functools import cache, partial
 from typing import Any, NotRequired, TypedDict
 
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 
-from wingbeat.auth import caller
+from wingbeat.auth import ALL_PROJECTS, Role, caller
 from wingbeat.control.data import images
 from wingbeat.control.deployments.schedule_history import zone_name
 from wingbeat.control.deployments.time_results import scheduled_time
@@ -17,6 +18,7 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection, Database, Filter, FilterFunction, RecordNotFound, RecordQuery, queries, rows
 from wingbeat.database.paging import Page
+from wingbeat.plugins.common.mask import NO_MASK, Mask
 from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, ActionPhase, ActionRecord, RunId, TaskId
 from wingbeat.server.api import words
 from wingbeat.server.api.query import RunsQuery
@@ -34,6 +36,7 @@ _SEARCHED = " || ' ' || ".join(
     f"COALESCE({text}, '')"
     for text in ("run", "task_name", "created_by", "abort_reason", "wait_reason", _CODE, _ERROR_LINE)
 )
+MaskOf = Callable[[str], Awaitable[Mask]]
 
 
 class Summary(TypedDict):
@@ -64,7 +67,8 @@ class RunPage(TypedDict):
     token: str
 
 
-async def runs(db: Database, query: RunsQuery) -> RunPage:
+async def runs(db: Database, query: RunsQuery, mask_of: MaskOf | None = None) -> RunPage:
+    """A search finds only what `mask_of` leaves for the caller to read."""
     selection = RecordQuery(
         org=DEFAULT_ORG,
         project=query.project,
@@ -85,9 +89,15 @@ async def runs(db: Database, query: RunsQuery) -> RunPage:
         params += values
     page = Page(queries.sort_keys(selection), query.limit, query.token, skip=query.start or 0)
 
+    masks: dict[str, Mask] = {}
+    if search and mask_of and not caller().may(Role.RUNNER, query.project or ALL_PROJECTS):
+        projects = await db.read(lambda c: c.query(f"SELECT DISTINCT project FROM actions WHERE {condition}", params))
+        masks = {project: await mask_of(project) for (project,) in projects}
+    keep = partial(_is_visible_hit, search, masks) if any(masks.values()) else None
+
     def read(c: Connection) -> RunPage:
-        found, token = page.read(c, rows.COLUMNS, "actions", condition, params)
-        records = map(rows.to_record, found)
+        found, token = page.read(c, f"project, {_SEARCHED}, {rows.COLUMNS}", "actions", condition, params, keep)
+        records = (rows.to_record(row[2:]) for row in found)
         listed: list[Summary] = [{**summary(record), "paused": _needs_signal(c, record)} for record in records]
         zone = cache(partial(zone_name, c))
         for run in listed:
@@ -108,6 +118,15 @@ def _matches(search: str) -> tuple[str, list[Any]]:
         has_label, values = queries.where(RecordQuery(labels=((label[1], label[2]),)))
         return f"{has_label} OR ({condition})", values + params
     return condition, params
+
+
+def _is_visible_hit(search: str, masks: Mapping[str, Mask], row: tuple[Any, ...]) -> bool:
+    project, text = row[:2]
+    masked = masks.get(project, NO_MASK).text(text)
+    if masked == text or all(part.casefold() in masked.casefold() for part in search.split(": ")):
+        return True
+    key, _, value = search.partition("=")
+    return rows.to_record(row[2:]).labels.get(key) == value
 
 
 def _needs_signal(c: Connection, root: ActionRecord) -> bool:

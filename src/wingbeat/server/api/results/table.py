@@ -12,6 +12,7 @@ from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection
 from wingbeat.database.paging import Page, SortKey
 from wingbeat.database.results import TASK, Kind, TaskKey, count_pending, task_names
+from wingbeat.sdk.runtime.secret_values import MASK
 from wingbeat.server.api.query import ResultsQuery
 from wingbeat.server.api.results.cells import INPUT, OUTPUT
 from wingbeat.server.api.results.filters import parse_conditions
@@ -40,7 +41,7 @@ class ResultCell(TypedDict):
 
 class ResultColumn(TypedDict):
     """`key` starts with `input.` or `output.`, or names a fact about the call. A column is `constant` if all calls of
-    the task that have it agree, and no call of this page lacks it, except the outputs of one that failed."""
+    the task that have it agree, and no call of this page lacks it. Masked values may differ."""
 
     key: str
     constant: bool
@@ -184,11 +185,9 @@ def _fill(c: Connection, page: ResultPage, ids: list[int], named: set[int], plot
     keys = dict(_among(c, "SELECT id, name FROM result_columns WHERE id IN ({})", shown))
     if not plotted:
         shown.sort(key=lambda column: _place(keys[column]))
-    with_outputs = sum(any(keys.get(column, "").startswith(OUTPUT) for column in row) for row in cells.values())
     for column in shown:
-        key = keys.get(column, "")
-        is_everywhere = counts[column] == (with_outputs if key.startswith(OUTPUT) else len(ids))
-        page["columns"].append({"key": key, "constant": is_everywhere and _has_one_value(c, column)})
+        is_constant = counts[column] == len(ids) and _has_one_value(c, column)
+        page["columns"].append({"key": keys.get(column, ""), "constant": is_constant})
     calls = {id: call for id, *call in _among(c, "SELECT id, run, name FROM results WHERE id IN ({})", ids)}
     for id in ids:
         run, action = calls[id]
@@ -208,4 +207,5 @@ def _among(c: Connection, sql: str, ids: Sequence[int]) -> list[tuple[Any, ...]]
 
 def _has_one_value(c: Connection, column: int) -> bool:
     end = "SELECT kind, text FROM result_cells WHERE column_id = ? ORDER BY kind {0}, number {0}, text {0} LIMIT 1"
-    return c.query(end.format("ASC"), (column,)) == c.query(end.format("DESC"), (column,))
+    lowest = c.query(end.format("ASC"), (column,))
+    return lowest == c.query(end.format("DESC"), (column,)) and not any(MASK in text for _, text in lowest)
