@@ -7,11 +7,12 @@ import operator
 import random
 
 import pytest
+from flyte.io import File
 from tests.control.test_paging import database_at as database_at
 
 from wingbeat.control.masking.archive import SecretArchive
 from wingbeat.database import remove_run
-from wingbeat.database.results import remove_results
+from wingbeat.database.results import remove_results, requeue_all
 from wingbeat.resources import CacheStatus
 from wingbeat.server.api.results import cells
 
@@ -54,6 +55,8 @@ def values(row):
 
 async def test_scalars_are_exact_and_nested_values_are_flattened(served):
     config = {"lr": 1.0, "seed": 2**60 + 1, "net": {"layers": [64, 32], "a.b": None}, "when": "=1+1\0"}
+    config["weights"] = File(path="/data/weights.bin")._serialize()
+    config["source"] = {"uri": "db", "format": "csv", "rows": 5}
     inputs = {"config": config, "data": file_literal("/data/x.csv"), "fast": True}
     await call(served, "r", inputs, {"o0": {"loss": 0.1 + 0.2, "val": {"f1": math.nan}}}, took=2.5)
     (row,) = await table(served)
@@ -63,6 +66,9 @@ async def test_scalars_are_exact_and_nested_values_are_flattened(served):
         "input.config.net.layers": "[64, 32]",
         'input.config.net."a.b"': "None",
         "input.config.when": "=1+1\ufffd",
+        "input.config.source.uri": "db",
+        "input.config.source.format": "csv",
+        "input.config.source.rows": "5",
         "input.fast": "True",
         "output.loss": "0.30000000000000004",
         "output.val.f1": "nan",
@@ -201,6 +207,8 @@ async def test_pruned_calls_leave_no_row_and_no_column(served):
     for run in (read, unread):
         assert await served.db.write(lambda c, run=run: remove_run(c, run, [], records=False))
         await served.db.write(lambda c, run=run: remove_results(c, run))
+    assert [row["run"] for row in await table(served)] == ["kept"]
+    await served.db.write(requeue_all)
     assert [row["run"] for row in await table(served)] == ["kept"]
     assert "no column 'private'" in str(await get(served, 400, sort="private"))
 

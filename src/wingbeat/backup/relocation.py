@@ -23,6 +23,7 @@ from wingbeat.backup.tables import Tables
 from wingbeat.control.data.blobs import MAX_READ_BYTES, inputs_path
 from wingbeat.control.data.cachekeys import root_cache_key
 from wingbeat.database import get_blob, put_blob, remove_unused_blobs
+from wingbeat.database.results import requeue_all
 from wingbeat.resources import ActionType
 from wingbeat.sdk.client.uris import Rewriter
 from wingbeat.sdk.filesystem.walker import open_file
@@ -83,6 +84,7 @@ def relocate_records(tables: Tables, rewriter: Rewriter) -> None:
     update("settings", "org domain project", body=message(Settings))
     update("cached_outputs", "cache_key scope source", output_uri=text, report_uri=text)
     update("removals", "org project domain run", folders=rewriter.json)
+    requeue_all(tables.session)  # The results table is a copy of inputs and outputs, whose texts may be paths.
     remove_unused_blobs(tables.session)
 
 

@@ -132,6 +132,14 @@ def requeue_with_other_mask(c: Connection, task: TaskKey, mask: str) -> None:
     _delete(c, ids)
 
 
+def requeue_all(c: Connection) -> None:
+    """Delete every row, so that its call is added again."""
+    calls = "SELECT org, project, domain, run, name FROM results"
+    c.execute(f"UPDATE actions SET in_results = 0 WHERE (org, project, domain, run, name) IN ({calls})")
+    for table in ("result_cells", "result_columns", "results"):
+        c.execute(f"DELETE FROM {table}")
+
+
 def has_results(c: Connection, run: RunId) -> bool:
     return bool(c.query(f"SELECT 1 FROM results WHERE {_RUN} LIMIT 1", astuple(run)))
 

@@ -17,6 +17,7 @@ from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from pydantic import TypeAdapter
 
+from wingbeat.catalog.locations import FILE_KEYS, FRAME_KEYS
 from wingbeat.database.results import Cell, Kind
 from wingbeat.sdk.values.metadata import keys_of, time_of
 from wingbeat.server.api import literals
@@ -60,6 +61,8 @@ def _cells(prefix: str, values: Mapping[Any, Any]) -> Cells:
 
 def _flattened(name: str, value: Any, depth: int) -> Iterator[tuple[str, Cell]]:
     value = _unwrapped(value)
+    if isinstance(value, Mapping) and value.keys() - {"hash"} in (FILE_KEYS, FRAME_KEYS):
+        return  # A file or a data frame inside a dataclass or model.
     if isinstance(value, Mapping) and value and depth < MAX_DEPTH:
         for key, member in value.items():
             yield from _flattened(f"{name}.{_key_text(key)}", member, depth + 1)
