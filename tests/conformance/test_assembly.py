@@ -10,6 +10,7 @@ from .test_plugins import EXAMPLE
 MACHINE_LOOPS = {"memory watchdog", "reusable workers", "environment collector"}
 APP_LOOPS = {"app status", "app autoscaler", "app proxy", "app proxy files"}
 NOT_LOOPS = {"run_until_told", "Replica", "Zygote", "Zygotes", "WarmPool", "Controller", "Feed", "LocalMachine"}
+NOT_LOOPS |= {"_Stream"}
 """Owners of tasks that last for one process, connection or operation."""
 
 

@@ -63,6 +63,7 @@ class Server(harness.Server):
         with contextlib.closing(sqlite3.connect(f"file:{self.data}/wingbeat.db?mode=ro", uri=True)) as connection:
             names = [r[0] for r in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
             names.remove("attempt_samples")  # It grows on a timer while any task runs.
+            names = [name for name in names if not name.startswith("result")]  # These grow after earlier runs.
             return Counter({name: connection.execute(f"SELECT COUNT(*) FROM {name}").fetchone()[0] for name in names})
 
     def files(self) -> set[str]:

@@ -23,7 +23,7 @@ class Handler:
         await respond(send, 200, f"call {self.calls}".encode(), TEXT)
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.slow)])
+@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 def location(request, tmp_path):
     return tmp_path / "db" if request.param == "sqlite" else request.getfixturevalue("migrated_postgresql_url")
 
