@@ -78,7 +78,7 @@ async def _masked_page(log: Log, request: PageRequest, mask: Mask) -> Page:
         return [entry for entry in masked if request.search.lower() in searchable(entry[1].text)]
 
     is_forward, found, more = request.start is not None, list[Entry](), True
-    rest = request._replace(limit=max(request.limit + 1, BATCH))
+    rest = request._replace(limit=request.limit + 1)
     while more and len(found) <= request.limit:
         entries, more = await log.page(rest)
         if not entries:
@@ -86,6 +86,7 @@ async def _masked_page(log: Log, request: PageRequest, mask: Mask) -> Page:
         kept = await asyncio.to_thread(visible, entries)
         found = found + kept if is_forward else kept + found
         rest = rest._replace(start=entries[-1][0] + 1) if is_forward else rest._replace(before=entries[0][0])
+        rest = rest._replace(limit=2 * rest.limit)  # A log that cannot seek is read whole for each page.
     return Page(found[: request.limit] if is_forward else found[-request.limit :], len(found) > request.limit)
 
 

@@ -94,9 +94,10 @@ async def runs(db: Database, query: RunsQuery, mask_of: MaskOf | None = None) ->
         projects = await db.read(lambda c: c.query(f"SELECT DISTINCT project FROM actions WHERE {condition}", params))
         masks = {project: await mask_of(project) for (project,) in projects}
     keep = partial(_is_visible_hit, search, masks) if any(masks.values()) else None
+    searched = _SEARCHED if keep else "''"
 
     def read(c: Connection) -> RunPage:
-        found, token = page.read(c, f"project, {_SEARCHED}, {rows.COLUMNS}", "actions", condition, params, keep)
+        found, token = page.read(c, f"project, {searched}, {rows.COLUMNS}", "actions", condition, params, keep)
         records = (rows.to_record(row[2:]) for row in found)
         listed: list[Summary] = [{**summary(record), "paused": _needs_signal(c, record)} for record in records]
         zone = cache(partial(zone_name, c))
