@@ -250,7 +250,7 @@ def test_a_second_abort_shows_the_first(page, team):
     team.flyte("abort", "run", "twice-aborted", "--reason", "theirs")
     heading_says(page, "Aborted")
     button(dialog, "Abort").click()
-    acknowledge(page, "had already aborted run twice-aborted: theirs")
+    acknowledge(page, "has aborted run twice-aborted: theirs")
 
 
 def test_a_late_abort_and_a_late_pause_say_what_happened(page, team):

@@ -36,7 +36,8 @@ async function outcome(actionId: { run: RunId; name: string }, subject: string, 
     throw new Error(`Too late: ${subject} had already ${phaseWords(phase)}.`);
   const { reason: recorded = reason, abortedBy } = details?.abortInfo ?? {};
   const by = abortedBy?.user?.id?.subject;
-  if (recorded !== reason) return `${by ?? "Someone"} had already aborted ${subject}: ${recorded}`;
+  // Someone else was faster, or the server has masked or shortened the reason.
+  if (recorded !== reason) return `${by ?? "Someone"} has aborted ${subject}: ${recorded}`;
   return `Aborted ${subject}.`;
 }
 

@@ -89,7 +89,10 @@ export function ChangeSecret({ id, secretMetadata }: SecretJson) {
   }
   async function remove(_: Fields, key: string) {
     // If it is gone, the request says whether that was by an earlier press of this button.
-    const { secret: now } = await flyte.secrets("getSecret", { id }).catch(() => ({ secret: undefined }));
+    const { secret: now } = await flyte.secrets("getSecret", { id }).catch((error: unknown) => {
+      if (error instanceof NotFound) return { secret: undefined };
+      throw error;
+    });
     if (now && now.secretMetadata?.createdTime !== secretMetadata?.createdTime)
       throw new Error(`Someone has created ${secret} anew in the meantime. Nothing was changed.`);
     await flyte.secrets("deleteSecret", { id }, key).catch(explain);
