@@ -1,5 +1,6 @@
 """What a task's pod prints has neither its credential nor its secrets, and the task ends as it would without that."""
 
+import os
 import signal
 import subprocess
 import sys
@@ -26,9 +27,13 @@ subprocess.run(["/usr/bin/printenv", "_U_EP_OVERRIDE", "PASSWORD"])
 logging.error("logged %s", url.replace("http://", "dns:///"))
 raise ConnectionError(f"raised {url}/service")
 """
-WAITS = (
-    "import signal, time; signal.signal(signal.SIGUSR1, lambda *_: 1 / 0); print('ready', flush=True); time.sleep(60)"
-)
+WAITS = """
+import signal, time
+signal.signal(signal.SIGUSR1, lambda *_: 1 / 0)
+print("ready", flush=True)
+for _ in range(900):
+    time.sleep(0.1)
+"""
 processes = pytest.mark.usefixtures("starts_processes")
 
 
@@ -59,6 +64,15 @@ def test_a_signal_reaches_the_task():
         process.stdout.readline()
         process.terminate()
         assert process.wait(60) == 128 + signal.SIGTERM
+
+
+@processes
+def test_no_thread_of_the_parent_takes_a_signal_that_is_meant_for_the_task():
+    with subprocess.Popen([*MASKED, sys.executable, "-Sc", WAITS], env=ENV, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        copier = max(thread.id for thread in psutil.Process(process.pid).threads())
+        os.kill(copier, signal.SIGUSR1)  # The kernel prefers that thread, if it accepts the signal.
+        assert process.wait(30) == 1
 
 
 @processes

@@ -142,6 +142,8 @@ class Prompts:
         if not (entries := self._open(run)):
             return None
         entry = (same_debugger() or entries)[0]
+        if entry.prompt.id == request.prompt and request.line is not None:
+            return await self.exchange(request)  # After a restart, the answer can arrive before its prompt.
         id, previous, text = msgspec.structs.astuple(entry.prompt)
         return {"id": id, "previous": previous, "text": text, "action": entry.action.action, "others": len(entries) - 1}
 

@@ -20,6 +20,8 @@ from collections.abc import Callable, Sequence
 from .secret_sources import read_secrets
 
 _FORWARDED = (signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
+_AWAITED = (*_FORWARDED, signal.SIGCHLD)
+"""Blocked in all threads of the parent. A handler would not run if the kernel gave its signal to a copying thread."""
 _MIN_LENGTH = 8
 """Of a secret's line. The hooks mask shorter values, and escaped ones, in what Python code prints."""
 _LARGEST_PIPE = 1 << 20
@@ -82,18 +84,30 @@ def _forward(child: int, number: int) -> None:
             os.kill(child, number)
 
 
+def _forward_until_exit(child: int) -> int:
+    """The child's wait status. Orphans are reaped too."""
+    while True:
+        number = signal.sigwait(_AWAITED)
+        if number != signal.SIGCHLD:
+            _forward(child, number)
+            continue
+        while (exited := os.waitpid(-1, os.WNOHANG))[0]:
+            if exited[0] == child:
+                return exited[1]
+
+
 def supervise(hidden: Sequence[bytes], beside: Callable[[], None] | None = None) -> None:
     """Returns in a child process, so call it before any thread starts. This process forwards signals, runs `beside` in
     a thread, and exits as the child does, once it has copied all of the child's output."""
     pipes = {stream: os.pipe() for stream in (1, 2) if hidden}
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, _AWAITED)
     if not (child := os.fork()):
+        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
         for stream, (source, sink) in pipes.items():
             os.dup2(sink, stream)
             os.close(source)
             os.close(sink)
         return
-    for number in _FORWARDED:
-        signal.signal(number, lambda number, _: _forward(child, number))
     if beside:
         threading.Thread(target=beside, daemon=True).start()
     ended, tell_end = os.pipe()
@@ -102,14 +116,11 @@ def supervise(hidden: Sequence[bytes], beside: Callable[[], None] | None = None)
         os.close(sink)
         copiers.append(threading.Thread(target=_copy, args=(source, stream, Masker(hidden), ended)))
         copiers[-1].start()
-    while (exited := os.wait())[0] != child:
-        pass
-    for number in _FORWARDED:
-        signal.signal(number, signal.SIG_IGN)
+    status = _forward_until_exit(child)
     os.close(tell_end)
     for copier in copiers:
         copier.join()
-    code = os.waitstatus_to_exitcode(exited[1])
+    code = os.waitstatus_to_exitcode(status)
     os._exit(code if code >= 0 else 128 - code)
 
 
