@@ -40,8 +40,6 @@ NAMESPACE = "flyte"
 START_SECONDS = 60
 POD_SETTINGS = {
     "co-pilot": {"image": base_image.NAME, "cpu": "100m"},
-    "expand-references": False,
-    "inject-finalizer": True,
     "default-cpus": "100m",
     "default-memory": "400Mi",
     "default-env-from-secrets": ["bucket-access"],

@@ -52,8 +52,7 @@ def test_a_failed_installation_names_the_servers_error_and_can_be_repeated(cli, 
     }
     assert keys == {"FLYTE_AWS_ACCESS_KEY_ID": b"key", "FLYTE_AWS_SECRET_ACCESS_KEY": b"a=b #c"}
     settings = get(api_server, f"{there}/configmaps/wingbeat")["data"]["pods.yaml"]
-    assert '"runAsUser":1000' in settings and '"expand-references":false' in settings
-    assert '"inject-finalizer":true' in settings
+    assert '"runAsUser":1000' in settings
 
     (tmp_path / "pods.yaml").write_text("default-cpu: 500m")
     in_pod = partial(cli, POD_NAME="wingbeat-abc", WINGBEAT_NAMESPACE=new)

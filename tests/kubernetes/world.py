@@ -134,7 +134,7 @@ class World:
         return []
 
     def new_engine(self, settings: PodSettings | None = None) -> None:
-        settings = settings or PodSettings(inject_finalizer=True)  # as after `wingbeat install`
+        settings = settings or PodSettings()
         slots = ConcurrencySlots.of(Budget(self.capacity), lambda id: self.controller.requeue(id))
         self.pod_capacity = PodCapacity(slots, settings, self.replicas and self.replicas())
         self.plugin = PodPlugin(

@@ -33,12 +33,11 @@ ADMIN_FOLDER = Path("wingbeat-admin")
 DEFAULTS: dict[str, Any] = {
     "restrictedTasks": True,
     "taskUser": 1000,
-    "pods": {"expand-references": False, "inject-finalizer": True},
     "createPriorityClass": True,
     "upgradeStrategy": "auto",
     "resources": {"limits": {"cpu": "1"}},
 }
-"""What the chart cannot default to, because that would change existing releases."""
+"""The values of the guide. The chart cannot assume the images, RBAC permissions and quotas that they are for."""
 HELM_VERSION = (3, 14)
 """The first with `--reset-then-reuse-values`, which upgrades need."""
 POLL_SECONDS = 2.0

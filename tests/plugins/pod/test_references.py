@@ -61,3 +61,10 @@ def test_variables_of_the_task_and_the_run(expands, written, received):
     env = {each["name"]: kubelet(each.get("value", "")) for each in container["env"]}
     assert (env["OWN"], env["RUNS"]) == (received, received)
     assert kubelet(container["args"][-1]) == (kubelet(written) if expands else written)
+
+
+def test_by_default_a_command_arrives_as_written():
+    task = template()
+    task.container.args.append("echo $$ $(KEY)")
+    (container,) = build_pod(context(task), PodSettings(), CONTRACT, namespace="flyte")["spec"]["containers"]
+    assert kubelet(container["args"][-1]) == "echo $$ $(KEY)"

@@ -55,7 +55,7 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     default_env_vars: dict[str, str] = {}
     default_env_vars_from_env: dict[str, str] = {}
     """Variable in the pod -> the server's variable that has its value."""
-    expand_references: bool = True
+    expand_references: bool = False
     """Whether Kubernetes expands `$(NAME)` in the `env_vars` and commands of tasks and apps, as under Flyte. If not,
     they arrive unchanged, as on one machine. Pod templates are always expanded, and inputs never."""
     default_env_from_secrets: list[str] = []
@@ -99,7 +99,7 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
 
     disable_inject_owner_references: bool = False
     """For pods that are not where their TaskActions are: in another cluster, or another namespace."""
-    inject_finalizer: bool = False
+    inject_finalizer: bool = True
     """Keep a deleted pod until its final status is recorded. Without that, a task whose pod goes while no replica
     leads is run again."""
     delete_finished_pods: bool = False
