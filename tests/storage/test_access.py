@@ -3,7 +3,7 @@
 import pytest
 
 from wingbeat.storage import access_variables, task_variables
-from wingbeat.storage.access import store_config
+from wingbeat.storage.access import KEY_VARIABLES, LOCATION_VARIABLES, store_config
 
 OURS = {
     "FLYTE_AWS_ENDPOINT": "http://here",
@@ -27,6 +27,17 @@ TWINS = {"AWS_ENDPOINT_URL_S3": "http://here", "AWS_ACCESS_KEY_ID": "id", "AWS_S
 def test_only_the_variables_of_the_storage_s_own_cloud_are_taken(uri, names):
     others = {"GOOGLE_APPLICATION_CREDENTIALS": "x", "AZURE_STORAGE_ACCOUNT_KEY": "x", "HOME": "/", "AWS_EMPTY": ""}
     assert {*access_variables(uri, {**OURS, **others})} == names
+
+
+@pytest.mark.parametrize("uri", ["s3://b/p", "gs://b/p", "abfs://c/p"])
+def test_keys_of_the_cloud_s_other_services_are_not_taken(uri):
+    names = ("AWS_BEARER_TOKEN_BEDROCK", "GOOGLE_API_KEY", "AZURE_OPENAI_API_KEY", "AZURE_SPEECH_KEY")
+    assert access_variables(uri, dict.fromkeys(names, "x")) == {}
+
+
+def test_every_variable_that_wingbeat_reads_for_a_bucket_is_taken():
+    known = dict.fromkeys((*KEY_VARIABLES, *LOCATION_VARIABLES), "x")
+    assert {name for uri in ("s3://b", "gs://b", "abfs://c") for name in access_variables(uri, known)} == {*known}
 
 
 def test_tasks_get_amazon_s_names_too():

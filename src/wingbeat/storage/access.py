@@ -1,8 +1,9 @@
 """The variables by which a cloud's storage is reached: endpoint, keys and the like, as whoever starts the server sets
 them.
 
-The server and its tasks outside sandboxes read the same ones: those of the Flyte SDK (`FLYTE_AWS_*`) and those of the
-cloud itself (`AWS_*`, `GOOGLE_*`, `AZURE_*`). They are secrets. Nothing here is ever written to disk or to a log.
+The server and its tasks outside sandboxes read the same ones: those of the Flyte SDK (`FLYTE_AWS_*`), and the cloud's
+own for its storage and identity, but not for its other services. They are secrets. Nothing here is ever written to disk
+or to a log.
 """
 
 from __future__ import annotations
@@ -11,13 +12,22 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-_AZURE = ("AZURE_", "AZURITE_BLOB_STORAGE_URL", "IDENTITY_ENDPOINT", "IDENTITY_HEADER")
+_HTTP_OPTIONS = ("ALLOW_", "CONNECT_TIMEOUT", "HTTP", "POOL_", "PROXY_", "SKIP_SIGNATURE", "TIMEOUT", "USER_AGENT")
+_GOOGLE = ("APPLICATION_CREDENTIALS", "BASE_URL", "BEARER_TOKEN", "BUCKET", "CLOUD_PROJECT", "SERVICE_ACCOUNT")
+_AZURE_STORAGE = ("CONTAINER_NAME", "DISABLE_TAGGING", "ENDPOINT", "FABRIC_", "STORAGE_", "USE_")
+_AZURE_IDENTITY = ("AUTHORITY_", "CLIENT_", "CONFIG_DIR", "FEDERATED_", "IDENTITY_", "MSI_", "OBJECT_ID", "TENANT_ID")
+_AZURE = (
+    *(f"AZURE_{name}" for name in (*_AZURE_STORAGE, *_AZURE_IDENTITY, *_HTTP_OPTIONS)),
+    *("AZURITE_BLOB_STORAGE_URL", "IDENTITY_ENDPOINT", "IDENTITY_HEADER"),
+)
 _PREFIXES = {
     "s3": ("AWS_", "FLYTE_AWS_"),
-    "gs": ("GOOGLE_", "GCE_METADATA_"),
+    "gs": (*(f"GOOGLE_{name}" for name in (*_GOOGLE, *_HTTP_OPTIONS)), "GCE_METADATA_"),
     "abfs": _AZURE,
     "abfss": _AZURE,
 }
+_AWS_API_KEYS = "AWS_BEARER_TOKEN_"
+"""Of single services, such as Bedrock. All other variables of AWS configure its clients."""
 
 AWS_FILES = ("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE")
 GOOGLE_FILES = ("GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT", "GOOGLE_SERVICE_ACCOUNT_PATH")
@@ -79,6 +89,7 @@ def access_variables(storage_uri: str, environ: Mapping[str, str]) -> dict[str, 
     scheme, separator, _ = storage_uri.partition("://")
     prefixes = _PREFIXES.get(scheme, ()) if separator else ()
     access = {name: value for name, value in environ.items() if value and name.startswith(prefixes)}
+    access = {name: value for name, value in access.items() if not name.startswith(_AWS_API_KEYS)}
     paths = {name: os.path.expanduser(access[name]) for name in _FILES if name in access}  # noqa: PTH111
     return access | {name: str(Path(path).absolute()) for name, path in paths.items() if os.path.isfile(path)}  # noqa: PTH113
 
