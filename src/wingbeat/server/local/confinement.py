@@ -17,6 +17,9 @@ from wingbeat.server.local.bucket_access import BucketKeys
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.settings.model import Settings
 
+_SERVICE_VARIABLES = Path("/etc/wingbeat.env")
+"""The `EnvironmentFile` of deploy/systemd/wingbeat.service."""
+
 
 @functools.cache
 def sandbox_problem() -> str:
@@ -51,7 +54,8 @@ def sandbox_boundary(settings: Settings) -> str:
 
 def private_files(settings: Settings) -> list[Path]:
     """The server's state, keys and settings."""
-    files = [settings.data_dir, *settings.tls_files, *filter(None, [settings.config_file, settings.oidc_secret_file])]
+    named = (settings.config_file, settings.oidc_secret_file, settings.oidc_device_secret_file)
+    files = [settings.data_dir, *settings.tls_files, *filter(None, named), _SERVICE_VARIABLES]
     if settings.database and "://" not in settings.database:
         files += [Path(settings.database + suffix) for suffix in ("", "-wal", "-shm")]
     if settings.apps_certificate not in ("", "local"):

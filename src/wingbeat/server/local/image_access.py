@@ -18,10 +18,9 @@ from wingbeat.plugins.container.confined import Confined
 from wingbeat.plugins.process import Places
 from wingbeat.server.local import bucket_access
 from wingbeat.server.local.caches import BUILDS, Caches
-from wingbeat.server.local.confinement import private_files
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.index_logins import copy_logins, index_hosts
-from wingbeat.server.local.sandboxes import program_paths
+from wingbeat.server.local.sandboxes import hidden_from_sandboxes, program_paths
 from wingbeat.settings.model import Settings
 from wingbeat.storage import access_variables
 
@@ -81,12 +80,11 @@ def _index_configuration(variables: Mapping[str, str]) -> tuple[list[Path], list
 
 def confined_containers(settings: Settings, folder: DataFolder, images: Places) -> Confined:
     sandboxed = settings.isolation == "sandbox"
-    hidden = (*private_files(settings), folder.runtime_dir, *filter(None, [settings.storage_folder]))
     certificates = [x for name, x in host_variables().items() if NAMES_INDEX_FILES.search(name) and x.startswith("/")]
     return Confined(
         images=images,
         programs=functools.cache(lambda: [*program_paths(str(settings.python)), *certificates]),
-        hidden=tuple(os.path.realpath(path) for path in hidden),
+        hidden=hidden_from_sandboxes(settings, folder),
         sandboxed=sandboxed,
         network=sandboxed and settings.auth,
         built_images=settings.container_engine == "apptainer",

@@ -37,7 +37,7 @@ _ASK_PATHS = "import json, sys; print(json.dumps([sys.prefix, sys.base_prefix, *
 def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str], list[Forward]]) -> Sandboxes:
     """`own_ports` returns the server's listeners for a project."""
     paths = parse_paths(settings.share)
-    hidden_paths = _hidden(settings, folder)
+    hidden_paths = hidden_from_sandboxes(settings, folder)
     # The store's own endpoint is for tasks that have keys of their own.
     urls = [urlsplit(each) for each in endpoints(access_variables(settings.storage_uri, os.environ))]
     named = _named_by_variables(shared_keys(settings))
@@ -91,7 +91,7 @@ def webhook_refusal(settings: Settings, project: str, address: str, port: int) -
 
 def shown_in_sandboxes(settings: Settings, folder: DataFolder) -> Callable[[str, str], bool]:
     """Returns whether all sandboxes of a project have the host's file at a path. Stored data depends on the run."""
-    shares, hidden = parse_paths(settings.share), _hidden(settings, folder)
+    shares, hidden = parse_paths(settings.share), hidden_from_sandboxes(settings, folder)
     programs = functools.cache(lambda: program_paths(str(settings.python)))
 
     def shows(project: str, path: str) -> bool:
@@ -105,8 +105,10 @@ def shown_in_sandboxes(settings: Settings, folder: DataFolder) -> Callable[[str,
     return shows
 
 
-def _hidden(settings: Settings, folder: DataFolder) -> tuple[str, ...]:
+def hidden_from_sandboxes(settings: Settings, folder: DataFolder) -> tuple[str, ...]:
     hidden = [*private_files(settings), folder.runtime_dir, *filter(None, [settings.storage_folder])]
+    if not settings.share_bucket_keys:
+        hidden += map(Path, credential_files(access_variables(settings.storage_uri, os.environ)))
     return tuple(sorted({os.path.realpath(path) for path in hidden}))
 
 
