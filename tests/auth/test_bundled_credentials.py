@@ -43,6 +43,7 @@ here = pathlib.Path.cwd()
 image = flyte.Image.from_debian_base(name="shop").{layer}
 with tempfile.TemporaryDirectory() as context:
     remote_builder._get_layers_proto(resolve_code_bundle_layer(image, "none", here), pathlib.Path(context))
+    print(*(str(file).rpartition("/project/")[2] for file in pathlib.Path(context).rglob("*") if file.is_file()))
 """
 STYLES = ("loaded_modules", "all", "none")
 ENV_FILES = (".env", ".env.production", ".envrc", "conf/.env", "conf/deep/.env.local", "conf/.envs/django")
@@ -95,6 +96,21 @@ def test_an_image_whose_sources_hold_a_key_is_refused(python, project, layer):
     (project / "conf/key").write_text(KEY)
     done = python(IMAGE.format(layer=layer))
     assert f"{project}/conf/key holds a Wingbeat key" in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    ("layer", "named"),
+    [
+        ('with_code_bundle("all")', set()),
+        ("with_source_folder(here)", set()),
+        ('with_source_file(here / "conf/.env")', {"conf/.env"}),
+        ('with_source_folder(here / "conf/.envs")', {"conf/.envs/django"}),
+    ],
+)
+def test_an_image_has_only_the_env_files_that_a_layer_names(python, layer, named):
+    done = python(IMAGE.format(layer=layer))
+    files = set(done.stdout.splitlines()[-1].split())
+    assert files & {*ENV_FILES} == named and (named or "conf/prices.env.csv" in files)
 
 
 def test_a_login_folder_stays_out_of_git_and_of_a_run_and_hides_nothing_else(team, project):
