@@ -27,6 +27,13 @@ def test_a_prebuilt_image_is_refused_before_its_task_starts_and_a_container_task
     server.start("prebuilt_images", "raw")
 
 
+@pytest.mark.needs("sandboxes")
+def test_a_container_task_does_not_run_the_hosts_programs_unless_that_was_chosen(start_server):
+    seen = start_server("--isolation", "sandbox").go("prebuilt_images", "raw")
+    assert seen["phase"] == "FAILED"
+    assert "'alpine:3'" in str(seen["root"]) and "server option --containers sandbox" in str(seen["root"])
+
+
 @pytest.mark.parametrize(("image", "task"), [(f"trainer={IMAGE}", "drive_referenced"), (IMAGE, "drive_automatic")])
 def test_a_prebuilt_image_of_a_child_is_refused_at_once_if_an_option_gives_it(server, image, task):
     refused = server.flyte("run", "--image", image, "referenced_images.py", task, check=False)

@@ -121,7 +121,7 @@ def host(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def sandbox(tmp_path_factory):
-    with running(new_server(tmp_path_factory, "--isolation", "sandbox")) as server:
+    with running(new_server(tmp_path_factory, "--isolation", "sandbox", "--containers", "sandbox")) as server:
         yield server
 
 
@@ -156,13 +156,13 @@ def on_bucket(tmp_path_factory, *options, prepare=lambda server: server, **varia
 
 @pytest.fixture(scope="session")
 def host_on_bucket(tmp_path_factory):
-    with on_bucket(tmp_path_factory) as server:
+    with on_bucket(tmp_path_factory, "--containers", "sandbox") as server:
         yield server
 
 
 @pytest.fixture(scope="session")
 def sandbox_on_bucket(tmp_path_factory):
-    with on_bucket(tmp_path_factory, "--isolation", "sandbox") as server:
+    with on_bucket(tmp_path_factory, "--isolation", "sandbox", "--containers", "sandbox") as server:
         yield server
 
 

@@ -32,7 +32,7 @@ def output(server, *arguments, **options):
 def team(tmp_path_factory, starts_processes):
     """Its administrator's uv.toml names a folder with the package `wren`."""
     root = tmp_path_factory.mktemp("team")
-    server = new_server(root, "--auth", "--isolation", "sandbox")
+    server = new_server(root, "--auth", "--isolation", "sandbox", "--containers", "sandbox")
     wheel(root / "wheels", "wren", "71.0")
     (server.home / ".config/uv").mkdir(parents=True)
     (server.home / ".config/uv/uv.toml").write_text(f'find-links = ["{root}/wheels"]\n')
@@ -141,6 +141,10 @@ def test_generated_code_has_its_packages_and_nothing_of_the_server(request, kind
     server = request.getfixturevalue(kind)
     seen = json.loads(output(server, "generated_code", "main", "--data", str(server.data), "--port", str(server.port)))
     assert seen == {"humanize": "4.9.0", "data": ["images"], "processes": [], "network": kind == "team"}
+
+
+def test_a_sandbox_command_with_a_name_of_its_own_has_its_packages_and_no_network(host):
+    assert output(host, "generated_code", "command", "--port", str(host.port)) == "4.9.0 False"
 
 
 def test_an_ordinary_container_task_runs_in_the_sandbox(team):

@@ -41,6 +41,11 @@ GUARDS = {  # The change to the SDK, a call that it makes unsafe, and one that m
         "changed.RemoteImageBuilder().build_image(None)",
         "changed.RemoteImageBuilder().get_checkers()",
     ),
+    "confinement of flyte.sandbox code": (
+        ("flyte.sandbox._code_sandbox", "del changed._Sandbox._make_container_task"),
+        "flyte.sandbox.create(code='pass')",
+        "flyte.sandbox.ImageConfig()",
+    ),
     "client app selection": (
         ("flyte._internal.resolvers.app_env", "changed.AppEnvResolver.loader_args = lambda self, app: ''"),
         "flyte.app.AppEnvironment('web').container_cmd(None)",

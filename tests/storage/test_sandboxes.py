@@ -60,7 +60,8 @@ class BucketTeam(Team):
 
 @pytest.fixture(scope="module")
 def team(s3: S3, tmp_path_factory: pytest.TempPathFactory) -> Iterator[BucketTeam]:
-    server = BucketTeam(tmp_path_factory.mktemp("team"), "--isolation=sandbox", f"--storage=s3://{BUCKET}/{PREFIX}")
+    options = ("--isolation=sandbox", "--containers=sandbox", f"--storage=s3://{BUCKET}/{PREFIX}")
+    server = BucketTeam(tmp_path_factory.mktemp("team"), *options)
     server.up(
         **s3.variables, AWS_BEARER_TOKEN_BEDROCK=UNRELATED, AWS_METADATA_ENDPOINT="http://127.0.0.1:9", UV_OFFLINE="1"
     )

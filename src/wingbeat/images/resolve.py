@@ -101,6 +101,11 @@ def reference(name: str, digest: str) -> str:
     return f"{PREFIX}{name}@{digest}"
 
 
+def is_prebuilt(image: str) -> bool:
+    """Whether only a container can provide the image: it is neither an environment nor the SDK's default."""
+    return isinstance(resolve(image, Here(interpreter="", prebuilt=True)), Foreign)
+
+
 def resolve(image: str, here: Here) -> Rule:
     """The rule for an image reference."""
     if image == BUILDER:

@@ -35,6 +35,7 @@ GUARDED_CALLS = {
     "links in code bundles": _BUNDLES_OF_ANY_FILES,
     "credentials in code bundles": _BUNDLES_OF_ANY_FILES,
     "private image builds": ("flyte._internal.imagebuild.remote_builder:RemoteImageBuilder.build_image",),
+    "confinement of flyte.sandbox code": ("flyte.sandbox:create",),
     "client app selection": ("flyte.app:AppEnvironment.container_cmd",),
     "client app variables": ("flyte:with_servecontext(env_vars)",),
     "apps acting as their caller": ("flyte:init_passthrough",),

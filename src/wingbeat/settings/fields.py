@@ -265,7 +265,8 @@ class MachineFields:
     containers: Literal["auto", "podman", "docker", "apptainer", "sandbox", "host"] = Field(
         "auto",
         description="Runtime for container tasks. auto: apptainer with `images: apptainer`, else the first of podman, "
-        "docker and sandbox that works; host: run the command directly, without isolation.",
+        "docker and sandbox that works; sandbox: use the host's programs in place of a prebuilt image; "
+        "host: run the command directly, without isolation.",
     )
     preload: Names = Field(
         (), description="Modules to import in every fork server. They must not start threads. See also `auto_preload`."

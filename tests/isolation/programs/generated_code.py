@@ -39,3 +39,14 @@ async def main(data: str, port: int) -> str:
     )
     result = await sandbox.run.aio(data=data, port=port)
     return result[0] if isinstance(result, tuple) else result
+
+
+@env.task
+async def command(port: int) -> str:
+    probe = f"socket.socket().connect_ex(('127.0.0.1', {port})) == 0"
+    code = f"import humanize, socket; open('/var/outputs/seen', 'w').write(humanize.__version__ + ' ' + str({probe}))"
+    sandbox = flyte.sandbox.create(
+        command=["python", "-c", code], packages=["humanize==4.9.0"], image_name="own", outputs={"seen": str}
+    )
+    result = await sandbox.run.aio()
+    return result[0] if isinstance(result, tuple) else result

@@ -1,5 +1,5 @@
 """Container tasks that see only the system, their image and their own files: all under `--isolation sandbox`, and
-`flyte.sandbox` code in every mode."""
+in every mode `flyte.sandbox` code and those with a built image."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from wingbeat.machine.sandbox.layout import SYSTEM
 from wingbeat.plugins.container.engines import Container, scratch_mounts
 from wingbeat.plugins.process import Pending, Place, Places
 from wingbeat.resources import ActionId
+from wingbeat.sdk.client.code_sandbox import MARK
 from wingbeat.storage.layout import is_within
 
 _SANDBOX_IMAGE = re.compile(r"\bsandbox-[0-9a-f]{12}:")
@@ -35,8 +36,8 @@ class Confined(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the server uses `--isolation sandbox`."""
     network: bool
     """Whether `flyte.sandbox` code may use the network. Without `--auth`, it would reach all data through the API."""
-    built_images: bool = False
-    """Whether every task with a built image is confined, because the engine cannot run an environment."""
+    built_images: bool = True
+    """Whether every task with a built image is confined, because no other engine can run an environment."""
     bucket_variables: tuple[str, ...] = ()
     """What a sandbox may get for the bucket. They are for the runner, not for the command."""
 
@@ -45,7 +46,9 @@ class Confined(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_code_sandbox(template: Any) -> bool:
-    """Whether `flyte.sandbox.create` made this task. The SDK does not mark it, so this goes by its own names."""
+    """Whether `flyte.sandbox.create` made this task. Without the client plugin, only the SDK's names show that."""
+    if any(variable.key == MARK for variable in template.container.env):
+        return True
     inputs = {variable.key for variable in template.interface.inputs.variables}
     return "_script" in inputs or _SANDBOX_IMAGE.search(template.container.image) is not None
 

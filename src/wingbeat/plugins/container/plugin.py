@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import json
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import msgspec
@@ -65,8 +65,10 @@ class ContainerSpecs(Specs):
         hidden: Sequence[str],
         confined: Confined | None = None,
         files: apptainer.ImageFiles | None = None,
+        is_prebuilt: Callable[[str], bool] | None = None,
     ) -> None:
         super().__init__(settings, secrets)
+        self._is_prebuilt = is_prebuilt
         self._files = files
         self._confined = confined
         self._bubblewrap_works = False
@@ -123,6 +125,14 @@ class ContainerSpecs(Specs):
         confined = await self._confinement(context)
         engine = "sandbox" if confined else await self.engine(context)
         template = context.template.container
+        if engine == "sandbox" and self._is_prebuilt and self._is_prebuilt(template.image):
+            raise PermanentPluginError(
+                "NoContainerEngine",
+                f"the container task {context.id} needs the image {template.image[:200]!r}, which this server cannot "
+                "run. Install Podman or Docker (not for --isolation sandbox), or describe the image with "
+                "flyte.Image.from_debian_base().with_... To use the host's programs instead, set the server option "
+                "--containers sandbox",
+            )
         data = template.data_config
         command = await with_inputs(self._storage, context, [*spec.argv])
         split = len(template.command)
@@ -210,14 +220,15 @@ class ContainerPlugin(ProcessPlugin):
         hidden: Sequence[str] = (),
         confined: Confined | None = None,
         files: apptainer.ImageFiles | None = None,
+        is_prebuilt: Callable[[str], bool] | None = None,
     ) -> None:
         """`choice` is the engine that runs commands; Apptainer needs `files`. What runs on this computer itself does
-        not see `hidden`."""
+        not see `hidden`. An image that `is_prebuilt` is refused where bubblewrap would run the command without it."""
         places = ContainerPlaces(settings.places, confined) if confined else settings.places
         if choice == "apptainer" and files:
             places = apptainer.AfterPull(places, files)
         super().__init__(machine, storage, secrets, msgspec.structs.replace(settings, places=places))
-        self._specs: ContainerSpecs = ContainerSpecs(settings, secrets, storage, choice, hidden, confined, files)
+        self._specs: ContainerSpecs = ContainerSpecs(settings, secrets, storage, choice, hidden, confined, files, is_prebuilt)
 
     async def finalize(self, context: TaskExecutionContext) -> None:
         token = str((context.state or {}).get("token", ""))

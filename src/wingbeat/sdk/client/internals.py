@@ -5,7 +5,7 @@ from __future__ import annotations
 from .. import bundle_credentials, bundle_imports, bundle_links
 from ..needs import PLAIN_HTTP
 from ..runtime import folder_uploads, packages
-from . import build_folder, package_loading, starts
+from . import build_folder, code_sandbox, package_loading, starts
 
 _SESSION = "flyte.remote._client.auth._session:SessionConfig"
 
@@ -168,6 +168,7 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
         "runs are submitted more slowly",
     ),
     build_folder.FEATURE: (build_folder.NEEDS, "image builds are refused"),
+    code_sandbox.FEATURE: (code_sandbox.NEEDS, "`flyte.sandbox.create` is refused"),
     bundle_links.FEATURE: (bundle_links.NEEDS, "`include` and `--copy-style all` are refused"),
     bundle_credentials.FEATURE: (bundle_credentials.NEEDS, "`include` and `--copy-style all` are refused"),
     bundle_imports.FEATURE: (bundle_imports.NEEDS, "a bundle has only the loaded modules, and what `include` names"),

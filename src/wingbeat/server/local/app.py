@@ -30,6 +30,7 @@ from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.images.compiler import Compiler
 from wingbeat.images.prebuilt import PrebuiltImages
+from wingbeat.images.resolve import is_prebuilt
 from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine, Machine
 from wingbeat.machine.launch.variables import host_variables, matching
@@ -248,6 +249,7 @@ class Server(Assembly):
         )
 
         def containers(machine: Machine, common: ProcessSettings, *hidden: Path) -> ContainerPlugin:
+            needs_images = settings.containers == "auto" and settings.unknown_images == "refuse"
             return ContainerPlugin(
                 machine,
                 storage,
@@ -257,6 +259,7 @@ class Server(Assembly):
                 hidden=tuple(map(str, hidden or (data, self.folder.runtime_dir))),
                 confined=confined_containers(settings, self.folder, self._places),
                 files=self._prebuilt,
+                is_prebuilt=is_prebuilt if needs_images else None,
             )
 
         self.reusable = ReusablePlugin(

@@ -87,6 +87,6 @@ def confined_containers(settings: Settings, folder: DataFolder, images: Places) 
         hidden=hidden_from_sandboxes(settings, folder),
         sandboxed=sandboxed,
         network=sandboxed and settings.auth,
-        built_images=settings.container_engine == "apptainer",
+        built_images=settings.containers != "host" and settings.images not in ("podman", "docker"),
         bucket_variables=bucket_access.VARIABLES,
     )
