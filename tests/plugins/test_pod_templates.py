@@ -1,9 +1,10 @@
 """Which parts of a pod template apply on one machine. tests/frameworks runs templates through the real client."""
 
 import pytest
+from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.plugins import PermanentPluginError
-from wingbeat.plugins.attempt.pods import read_pod
+from wingbeat.plugins.attempt.pods import pod_of, read_pod
 
 
 def pod(primary, **spec):
@@ -35,3 +36,8 @@ def test_placement_and_shared_memory_are_reported_as_ignored():
 def test_what_needs_a_cluster_is_refused_by_name(primary, spec, named):
     with pytest.raises(PermanentPluginError, match=f"task train needs Kubernetes for: {named}\\."):
         pod(primary, **spec).check("train")
+
+
+def test_a_template_of_the_cluster_is_refused_because_its_variables_and_volumes_are_unknown():
+    with pytest.raises(PermanentPluginError, match="needs Kubernetes for: the cluster's PodTemplate 'prod'"):
+        pod_of(TaskTemplate(metadata={"pod_template_name": "prod"})).check("train")

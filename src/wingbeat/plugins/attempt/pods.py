@@ -52,7 +52,7 @@ def pod_of(template: Any) -> Pod:
         pod.container.data_config.CopyFrom(template.k8s_pod.data_config)
     else:
         name = template.metadata.pod_template_name
-        pod = Pod(template.container, [f"the cluster's PodTemplate {name!r}"] if name else [])
+        pod = Pod(template.container, refused=[f"the cluster's PodTemplate {name!r}"] if name else [])
     pod.replicated = template.type in ("pytorch", "clustered-task")
     return pod
 
