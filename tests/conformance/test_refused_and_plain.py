@@ -19,6 +19,15 @@ async def notebook() -> str:
 notebook.task_type = "notebook"
 
 
+@quiet.task
+async def elsewhere() -> str:
+    return "ran here"
+
+
+elsewhere.task_type = "warehouse"
+elsewhere.custom_config = lambda context: {"cluster": "large"}
+
+
 @env.task
 async def main() -> None: ...
 
@@ -42,6 +51,11 @@ def test_a_type_without_a_plugin_runs_as_a_plain_task_with_a_warning(server, fol
     seen = server.go("plain", "notebook", cwd=folder)
     assert seen["outputs"] == ["ran"]
     assert "no plugin or connector handles task type 'notebook': it runs as a plain task" in str(seen["root"])
+
+
+def test_a_type_without_a_plugin_is_refused_if_it_has_a_configuration(server, folder):
+    seen = server.go("plain", "elsewhere", cwd=folder)
+    assert seen["phase"] == "FAILED" and "would ignore its plugin_config" in str(seen["root"])
 
 
 def test_a_connector_task_without_its_connector_says_to_start_one(server):

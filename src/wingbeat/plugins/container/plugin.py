@@ -228,7 +228,9 @@ class ContainerPlugin(ProcessPlugin):
         if choice == "apptainer" and files:
             places = apptainer.AfterPull(places, files)
         super().__init__(machine, storage, secrets, msgspec.structs.replace(settings, places=places))
-        self._specs: ContainerSpecs = ContainerSpecs(settings, secrets, storage, choice, hidden, confined, files, is_prebuilt)
+        self._specs: ContainerSpecs = ContainerSpecs(
+            settings, secrets, storage, choice, hidden, confined, files, is_prebuilt
+        )
 
     async def finalize(self, context: TaskExecutionContext) -> None:
         token = str((context.state or {}).get("token", ""))

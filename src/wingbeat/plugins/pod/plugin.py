@@ -246,12 +246,13 @@ class PodPlugin(KubernetesPlugin[Pod]):
 
     async def _build(self, context: TaskExecutionContext, pod_template: Json | None) -> Json:
         template = context.template
-        if template.type not in TASK_TYPES and not (template.container.image or template.HasField("k8s_pod")):
+        has_image = template.container.image or template.HasField("k8s_pod")
+        if template.type not in TASK_TYPES and (template.custom.fields or not has_image):
+            why = "a plain pod would ignore its plugin_config" if has_image else "the task has no image to run in a pod"
             raise PermanentPluginError(
                 "PluginNotFound",
-                f"no plugin in this cluster handles task type {template.type!r}, and the task has no image to run in "
-                "a pod: ask the administrator to start Wingbeat with --connectors URL, the address of a connector "
-                "server for this type",
+                f"no plugin in this cluster handles task type {template.type!r}, and {why}: ask the administrator to "
+                "start Wingbeat with --connectors URL, the address of a connector server for this type",
             )
         body = build_pod(
             context,

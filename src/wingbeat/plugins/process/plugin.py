@@ -143,9 +143,14 @@ class ProcessPlugin(BasePlugin):
         if "*" not in self.fallback_types or kind in (*self.task_types, *self.fallback_types) or self._job(context):
             return ()
         problem, container = f"no plugin or connector handles task type {kind!r}", pod_of(context.template).container
-        has_job = "meta" in (context.state or {})  # created by a connector that is no longer configured
-        if has_job or not (container.command or container.args):
-            why = "a connector has already started its job" if has_job else "the task has no command to run"
+        why = ""
+        if "meta" in (context.state or {}):  # created by a connector that is no longer configured
+            why = "a connector has already started its job"
+        elif not (container.command or container.args):
+            why = "the task has no command to run"
+        elif context.template.custom.fields:
+            why = "a plain task would ignore its plugin_config"
+        if why:
             raise PermanentPluginError(
                 "PluginNotFound",
                 f"{problem}, and {why}. Install its plugin, or start its connector (c0 --modules MODULE) and use the "
