@@ -332,25 +332,33 @@ async def leave_outputs(plane, run: str, *produced: Metadata, content: bytes = b
     return folder
 
 
-async def publishes(plane, make, run, folder, *, cached=False, domain="development") -> list[str]:
+async def publishes(plane, make, run, folder, *, cached=False, domain="development") -> None:
     """What the engine does when the root action of a new run has these outputs."""
     request = plane.create_request(run, task_spec=producing(make))
     request.run_id.domain = domain
     await plane.runs.create_run(request)
     action = await plane.store.get(msgspec.structs.replace(plane.id(run), domain=domain))
-    return await plane.control.publisher.publish_outputs(action, folder, cached=cached)
+    await plane.control.publisher.publish_outputs(action, folder, cached=cached)
 
 
 async def test_a_task_publishes_each_artifact_once_however_often_the_engine_asks(plane, make):
     shards = [Metadata(name="shard", partitions={"part": part}) for part in "ab"]
     folder = await leave_outputs(plane, "r1", Metadata(name="model", version="7", kind="model"), *shards)
-    assert await publishes(plane, make, "r1", folder) == []
+    await publishes(plane, make, "r1", folder)
     await plane.control.publisher.publish_outputs(await plane.store.get(plane.id("r1")), folder, cached=False)
     assert await listed(plane) == ["r1-a0-0-o2", "r1-a0-0", "7"]
     model = (await plane.artifacts.get_artifact(GetArtifactRequest(name=named("model")))).artifact
     source = model.spec.source.task_action
     assert (source.action.run.name, source.action.name, source.attempt) == ("r1", "a0", 0)
     assert model.spec.value.scalar.blob.uri == plane.storage.join("raw", "r1", "o0")
+
+
+async def test_a_task_cannot_publish_a_version_that_no_lookup_by_partition_would_find(plane, make):
+    await publish(plane, "events", "1", partitions={"region": "us"})
+    folder = await leave_outputs(plane, "r1", Metadata(name="events", partitions={"regoin": "us"}))
+    with pytest.raises(NotPublished, match="are: region; this version has: regoin. Publish it with those keys"):
+        await publishes(plane, make, "r1", folder)
+    assert await listed(plane, "events") == ["1"]
 
 
 async def test_an_attempt_that_runs_again_after_a_crash_does_not_conflict_with_itself(plane, make):

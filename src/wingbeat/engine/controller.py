@@ -264,14 +264,11 @@ class Controller:
         if self._publish is None or not r.facts.produces_artifacts:
             return decide_cache_hit(r.action, r.state, hit, now=r.now)
         success = Transition(phase=PluginPhase.SUCCESS, output_uri=hit.output_uri)
-        outcome = await published(self._publish, r.action, success, r.now, cached=True)
+        outcome = await published(self._publish, r.action, success, cached=True)
         if outcome.phase is not PluginPhase.SUCCESS:
             # As after any hit, a server that crashed may have left a launch.
             return msgspec.structs.replace(self._decide(r, outcome), abort_attempt=True)
-        decision = decide_cache_hit(r.action, r.state, hit, now=r.now)
-        (event,) = decision.events
-        event = msgspec.structs.replace(event, reasons=(*event.reasons, *outcome.reasons))
-        return msgspec.structs.replace(decision, events=(event,))
+        return decide_cache_hit(r.action, r.state, hit, now=r.now)
 
     async def _find_checkpoint(self, r: _Reconcile, workload: Workload) -> Decision | None:
         """A decision if the storage does not tell: starting without the checkpoint would overwrite it."""
@@ -357,7 +354,7 @@ class Controller:
             return self._decide_at_last_reading(r, transition, took)  # A later one could skip `time_out`.
         await workload.protect_raw_data(transition)
         if transition.phase is PluginPhase.SUCCESS and r.facts.produces_artifacts and self._publish is not None:
-            transition = await published(self._publish, r.action, transition, r.now)
+            transition = await published(self._publish, r.action, transition)
         if transition.phase is PluginPhase.SUCCESS and self._caching is not None:
             r.cache, transition = await self._caching.after(r.action, r.facts, transition)
         if transition.phase is PluginPhase.SUCCESS and self._on_success and r.cache is not CacheStatus.POPULATED:

@@ -3,14 +3,12 @@ artifact was refused."""
 
 from __future__ import annotations
 
-import datetime as dt
-from collections.abc import Sequence
 from typing import Protocol
 
 from msgspec.structs import replace
 
 from wingbeat.plugins import Transition
-from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason, TaskAction
+from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, TaskAction
 
 
 class NotPublished(Exception):
@@ -18,19 +16,16 @@ class NotPublished(Exception):
 
 
 class Publish(Protocol):
-    async def __call__(self, action: TaskAction, output_uri: str, *, cached: bool) -> Sequence[str]:
-        """Publish the artifacts among the outputs below `output_uri`, and return warnings. It is called again after a
-        crash. Raises NotPublished; after any other exception, the reconcile is retried."""
+    async def __call__(self, action: TaskAction, output_uri: str, *, cached: bool) -> None:
+        """Publish the artifacts among the outputs below `output_uri`. It is called again after a crash.
+        Raises NotPublished; after any other exception, the reconcile is retried."""
 
 
-async def published(
-    publish: Publish, action: TaskAction, success: Transition, now: dt.datetime, *, cached: bool = False
-) -> Transition:
-    """`success` with any warnings, or a failure that is not retried."""
+async def published(publish: Publish, action: TaskAction, success: Transition, *, cached: bool = False) -> Transition:
+    """`success`, or a failure that is not retried."""
     try:
-        warnings = await publish(action, success.output_uri, cached=cached)
+        await publish(action, success.output_uri, cached=cached)
     except NotPublished as error:
         refusal = ErrorInfo(message=str(error), code="ArtifactNotPublished", kind=ErrorKind.USER)
         return replace(success, phase=PluginPhase.PERMANENT_FAILURE, error=refusal, output_uri="")
-    reasons = (Reason(message, now, warning=True) for message in warnings)
-    return replace(success, reasons=(*success.reasons, *reasons))
+    return success

@@ -76,33 +76,33 @@ class Publisher:
 
     # - what tasks have produced -
 
-    async def publish_outputs(self, action: TaskAction, output_uri: str, *, cached: bool) -> list[str]:
+    async def publish_outputs(self, action: TaskAction, output_uri: str, *, cached: bool) -> None:
         """The engine's `Publish`."""
         if not parse_template(action.spec.task_template).interface.outputs.variables:
-            return []
+            return
         record = await self._db.read(lambda c: get_record(c, action.id))
         if record is None:  # The action was not created through the control plane.
-            return []
+            return
         status = CacheStatus.HIT if cached else CacheStatus.MISS
-        return await self._publish(
+        await self._publish(
             msgspec.structs.replace(record, attempts=action.attempt, output_uri=output_uri, cache_status=status)
         )
 
-    async def _publish(self, record: ActionRecord) -> list[str]:
-        """Returns warnings. Raises NotPublished, and what an outage of the database or the storage raises."""
+    async def _publish(self, record: ActionRecord) -> None:
+        """Raises NotPublished, and what an outage of the database or the storage raises."""
         try:
             outputs = await blobs.read_outputs(self._storage, f"{record.output_uri.rstrip('/')}/outputs.pb")
             if not outputs.produced_artifacts:
-                return []
+                return
             if record.cache_status is CacheStatus.HIT:
                 redeclare(outputs, await blobs.read_inputs(self._storage, record.input_uri))
-            return await self._register(record, outputs)
+            await self._register(record, outputs)
         except (ControlError, ObjectMissing, OutsideStorage, StorageUnavailable) as error:
             if isinstance(error, StorageUnavailable) and is_outage(error):
                 raise
             raise NotPublished(f"the artifacts of task {record.name} were not published: {error}") from None
 
-    async def _register(self, record: ActionRecord, outputs: Outputs) -> list[str]:
+    async def _register(self, record: ActionRecord, outputs: Outputs) -> None:
         """Raises InvalidRequest for an invalid artifact, and for a version that exists with other content."""
         user = record.created_by or self._user
         identical: set[str] = set()
@@ -133,7 +133,7 @@ class Publisher:
         warnings = []
         try:
             if record.phase is ActionPhase.SUCCEEDED and record.cache_status is not CacheStatus.HIT:
-                warnings = await self._publish(record)
+                await self._publish(record)
         except NotPublished as error:
             warnings = [str(error)]
         except Exception:

@@ -13,6 +13,7 @@ from wingbeat.control.artifacts import specs, versions
 from wingbeat.control.artifacts.contents import without_origin
 from wingbeat.control.artifacts.specs import Name
 from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection
 from wingbeat.resources import ActionRecord, CacheStatus
 
@@ -38,16 +39,13 @@ class _Draft(NamedTuple):
     """Whether the task has named the version."""
 
 
-def register(
-    c: Connection, record: ActionRecord, outputs: Outputs, user: str, identical: Container[str] = ()
-) -> list[str]:
-    """Returns warnings. Repeating it changes nothing. `identical` are the outputs that were found to equal their
-    existing versions. Raises InvalidRequest and VersionTaken, after which the transaction must be rolled back."""
+def register(c: Connection, record: ActionRecord, outputs: Outputs, user: str, identical: Container[str] = ()) -> None:
+    """Repeating it changes nothing. `identical` are the outputs that were found to equal their existing versions.
+    Raises InvalidRequest and VersionTaken, after which the transaction must be rolled back."""
     drafts = _drafts(record, outputs)
     if record.cache_status is CacheStatus.HIT:
         current = {name for name in {draft.name for draft in drafts} if _is_latest(c, name, drafts)}
         drafts = [draft for draft in drafts if draft.chosen or draft.name not in current]
-    warnings = []
     for draft in drafts:
         for repeat in count(1):
             # An attempt that ran again after a crash has new files, which get a version of their own.
@@ -59,8 +57,9 @@ def register(
             if draft.chosen:
                 raise VersionTaken(draft.output, artifact.spec, draft.spec)
         if artifact.HasField("partition_schema_mismatch"):
-            warnings.append(artifact.partition_schema_mismatch.message)
-    return warnings
+            mismatch = artifact.partition_schema_mismatch
+            difference = specs.describe_mismatch(draft.name[3], mismatch.expected, mismatch.actual)
+            raise InvalidRequest(f"{difference}. Publish it with those keys, or under another name")
 
 
 def _drafts(record: ActionRecord, outputs: Outputs) -> list[_Draft]:

@@ -179,6 +179,11 @@ def describe_schema(schema: Any) -> str:
     return ", ".join(keys) or "none"
 
 
+def describe_mismatch(name: str, expected: Any, actual: Any) -> str:
+    keys, own = describe_schema(expected), describe_schema(actual)
+    return f"the partition keys of artifact {name} are: {keys}; this version has: {own}"
+
+
 def mismatch(name: str, expected: Any, actual: Any) -> Any | None:
     """The PartitionSchemaMismatch of a version with other keys than its name has."""
     if same_keys(expected, actual):
@@ -186,9 +191,8 @@ def mismatch(name: str, expected: Any, actual: Any) -> Any | None:
     return PartitionSchemaMismatch(
         expected=expected,
         actual=actual,
-        message=f"the partition keys of artifact {name} are: {describe_schema(expected)}; this version has: "
-        f"{describe_schema(actual)}. It is stored, but cannot be looked up by partition: publish it with "
-        "those keys, or under another name",
+        message=f"{describe_mismatch(name, expected, actual)}. It is stored, but cannot be looked up by partition: "
+        "publish it with those keys, or under another name",
     )
 
 
