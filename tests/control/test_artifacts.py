@@ -356,7 +356,7 @@ async def test_a_task_publishes_each_artifact_once_however_often_the_engine_asks
 async def test_a_task_cannot_publish_a_version_that_no_lookup_by_partition_would_find(plane, make):
     await publish(plane, "events", "1", partitions={"region": "us"})
     folder = await leave_outputs(plane, "r1", Metadata(name="events", partitions={"regoin": "us"}))
-    with pytest.raises(NotPublished, match="are: region; this version has: regoin. Publish it with those keys"):
+    with pytest.raises(NotPublished, match=r"are: region; this version has: regoin\. Publish it with those keys"):
         await publishes(plane, make, "r1", folder)
     assert await listed(plane, "events") == ["1"]
 

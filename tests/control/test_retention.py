@@ -13,6 +13,7 @@ from flyteidl2.artifact.artifact_service_pb2 import CreateArtifactRequest, Delet
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from tests.storage.refusing_bucket import BASE, refusing_bucket
 
+from wingbeat.common import backup_lock
 from wingbeat.control import Retention, RetentionPolicy
 from wingbeat.control.pruning.neighbours import Tenure
 from wingbeat.control.pruning.references import Folders
@@ -226,6 +227,18 @@ async def test_a_run_that_starts_during_a_long_sweep_keeps_the_old_run_whose_fil
     assert (await pruning.prune(RetentionPolicy(runs=0))).kept_runs == 1
     assert await runs(plane) == {"young", "user"} and await files(plane, "/young/a0/1/file")
     assert most > 1, "runs are removed concurrently"
+
+
+async def test_nothing_is_pruned_during_a_backup(plane, tmp_path):
+    await run(plane, "old", raw=b"data")
+    (tmp_path / "layout").write_text("1\n")
+    later = dt.datetime.now(dt.UTC) + dt.timedelta(days=1)
+    pruning = Retention(plane.db, plane.store, plane.storage, RunLogs(), clock=lambda: later, data_dir=tmp_path)
+    with backup_lock.for_backup(tmp_path), pytest.raises(NotNow, match="a backup is running"):
+        await pruning.prune(RetentionPolicy(runs=0))
+    assert await runs(plane) == {"old"} and await files(plane, "/old/")
+    await pruning.prune(RetentionPolicy(runs=0))
+    assert await runs(plane) == set()
 
 
 async def test_the_run_that_made_an_artifact_stays_until_the_artifact_is_deleted(plane):

@@ -1,7 +1,7 @@
 """Creates a backup while the server runs.
 
 The database is read first, from one snapshot. Data is written before the record that refers to it and does not change
-afterwards, so the files that are copied next include what the snapshot needs.
+afterwards, and nothing is pruned meanwhile, so the files that are copied next include what the snapshot needs.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from wingbeat.backup.archive import FORMAT, FORMAT_WITHOUT_STORAGE, MANIFEST, Ma
 from wingbeat.backup.compression import Compressor
 from wingbeat.backup.files import is_excluded
 from wingbeat.backup.tables import columns_of, connect, migrations_of, sqlite_path
+from wingbeat.common import backup_lock
 from wingbeat.sdk.filesystem.trees import MOUNT_STAGING
 from wingbeat.sdk.filesystem.walker import OnError, raise_errors, reporting, walk, with_status
 from wingbeat.server.local.folder import RESTORED_RECIPES
@@ -56,7 +57,7 @@ def create_backup(
 
     handle, partial = tempfile.mkstemp(dir=target.parent, prefix=f".{target.name}.")
     try:
-        with open(handle, "wb") as file:
+        with open(handle, "wb") as file, backup_lock.for_backup(settings.data_dir):
             writer = Writer(Compressor(file, compression))
             manifest = _add_database(writer, settings, storage, FORMAT_WITHOUT_STORAGE if left_out else FORMAT)
             shared = settings.images_folder if settings.slurm_folder else None

@@ -417,6 +417,7 @@ class Assembly(ABC):
             self.run_logs,
             make_room=self._reserve.make_room,
             tenure=self._tenure,
+            data_dir=settings.data_dir,
             domains=settings.domains,
         )
         policy = RetentionPolicy(

@@ -14,12 +14,14 @@ import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Protocol
 
 import msgspec
 import structlog
 from prometheus_client import Counter
 
+from wingbeat.common import backup_lock
 from wingbeat.concurrency.pacing import batches, paced
 from wingbeat.control.pruning.neighbours import Tenure, sole_tenure, why_shared, without_nested
 from wingbeat.control.pruning.pickles import Pickles
@@ -169,10 +171,12 @@ class Retention:
         make_room: Callable[[], None] = lambda: None,
         tenure: Callable[[], Awaitable[Tenure]] = sole_tenure,
         domains: Collection[str] = tuple(dict(DOMAINS)),
+        data_dir: Path | None = None,
     ) -> None:
         """`clock` tells what is old, and `sleep` waits for the next time to look. `make_room` is called before the
         database is written, which must work on a full disk. `tenure` is called before anything is deleted, and raises
-        unless the server still owns its data."""
+        unless the server still owns its data. Nothing is deleted during a backup of `data_dir`."""
+        self._data_dir = data_dir
         self._domains = domains
         self._tenure = tenure
         self._make_room = make_room
@@ -195,6 +199,8 @@ class Retention:
                     log.info("pruned", runs=done.runs.count, uploads=done.uploads.count, bytes=done.bytes)
                     if done.warning:
                         log.warning(done.warning)
+            except NotNow as reason:
+                log.warning("retention sweep postponed", reason=str(reason), seconds=policy.interval)
             except Exception:
                 log.exception("retention sweep failed; retrying later", seconds=policy.interval)
             await self._sleep(policy.interval)
@@ -218,7 +224,18 @@ class Retention:
                 return await self._measured(plan)
             if runs:  # The next lookup finds their outputs gone, and forgets them.
                 policy = msgspec.structs.replace(policy, cache=None)
-            return await self._remove(plan, policy, began)
+            with self._without_backup():
+                return await self._remove(plan, policy, began)
+
+    def _without_backup(self) -> contextlib.ExitStack:
+        """Raises NotNow."""
+        held = contextlib.ExitStack()
+        if self._data_dir:
+            try:
+                held.enter_context(backup_lock.for_prune(self._data_dir))
+            except BlockingIOError:
+                raise NotNow("a backup is running, and needs these files; prune again when it has finished") from None
+        return held
 
     async def _wait_for_finalizers(self, run: RunId) -> None:
         """A client sees the end of a run before its actions are finalized, and only then can it be removed."""
