@@ -9,7 +9,6 @@ from flyteidl2.core import tasks_pb2
 
 from wingbeat.execution import Contract
 from wingbeat.execution.credentials import Workload
-from wingbeat.kubernetes import ClusterSecrets
 from wingbeat.kubernetes.secrets import SECRETS
 from wingbeat.plugins.operators import RAY
 from wingbeat.plugins.operators.ray import CLUSTERS
@@ -111,8 +110,8 @@ async def test_the_editors_password_is_in_the_secret(cluster):
     assert len(password) == 64 and password not in json.dumps(pod)
 
 
-async def test_without_the_gateway_the_editor_listens_on_loopback(cluster):
-    cluster.plugin._editor_key, cluster.plugin._secrets = None, ClusterSecrets(cluster.own, cluster.namespace)
+async def test_without_the_gateway_the_editor_listens_on_loopback_also_beside_flyte(cluster):
+    cluster.plugin._editor_key = None
     await cluster.create(variables={"_F_E_VS": "true"})
     (container,) = (await cluster.pod())["spec"]["containers"]
     assert {"name": "_WINGBEAT_EDITOR_ADDRESS", "value": "127.0.0.1:6060"} in container["env"]
@@ -122,7 +121,5 @@ async def test_without_the_gateway_the_editor_listens_on_loopback(cluster):
 @pytest.mark.usefixtures("operator_resources")
 @pytest.mark.parametrize("how", [RAY_TASK, {"args": ["nice", "a0"]}], ids=["job", "wrapped"])
 async def test_an_editor_that_cannot_be_protected_is_refused(cluster, how):
-    for plugin in (cluster.plugin, *cluster.operators):
-        plugin._secrets = ClusterSecrets(cluster.own, cluster.namespace)
     await cluster.create(variables={"_F_E_VS": "1"}, **how)
     assert (await cluster.phase(ActionPhase.FAILED)).error.code == "DebugUnsupported"

@@ -217,8 +217,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         if self.cluster.is_confined:
             self._kind.check_confined(built.body["spec"])
         for spec in built.specs:
-            if self._secrets is not None:  # Beside Flyte, the job is as its executor makes it.
-                refuse_editor(spec, context)
+            refuse_editor(spec, context)
             tolerate_lost_node(spec, self._settings)
             await self._give_secrets(context, spec)
         if refusal := await oversized_pod(self._client, self._namespace, built):

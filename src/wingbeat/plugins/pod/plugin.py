@@ -263,8 +263,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
             secrets_follow=self._secrets is not None,
         )
         self._pods.kueue.submit(body, context.queue)
-        if self._editor_key or self._secrets is not None:  # Beside Flyte, the pod is as its executor makes it.
-            protect_editor(body, context, self._editor_key)
+        protect_editor(body, context, self._editor_key)
         await self._give_secrets(context, body["spec"])
         self.cluster.give_bucket_key(body["spec"], context.id)
         hooks = await self._replay.store(self._storage, context, self.cluster.contract)
