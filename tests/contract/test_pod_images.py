@@ -1,4 +1,4 @@
-"""On a real node, the replay hooks break no image that can run `a0`."""
+"""On a real node, a task runs with the hooks, or fails and says why."""
 
 import os
 import sys
@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
 
 
 @pytest.mark.parametrize("layout", ["linked", "wrapper", "no python3"])
-def test_in_one_namespace_a_task_runs_with_the_hooks_or_with_a_warning(one_namespace, layout, starts_processes):
+def test_in_one_namespace_a_task_runs_with_the_hooks_or_not_at_all(one_namespace, layout, starts_processes):
     pod = one_namespace
     (folder := pod.shared / layout.replace(" ", "-")).mkdir()
     program = folder / "a0"
@@ -23,8 +23,9 @@ def test_in_one_namespace_a_task_runs_with_the_hooks_or_with_a_warning(one_names
 
     done = pod.go("layouts", "main", timeout=400, CONTRACT_PATH=f"{folder}:/usr/bin")
 
-    started = "/opt/venv/bin/a0" if layout == "wrapper" else str(program)
-    expected = {"hooks": str(layout == "linked"), "prefix": "/opt/venv", "program": started}
-    assert (done["outputs"], done["root"]["attempts"]) == ([expected], 1), done["root"]
-    events, log = "\n".join(done["root"]["each"][0]["reasons"]), pod.logs(done["run"])
-    assert ["runs without replay" in text for text in (log, events)] == [layout == "wrapper", layout == "no python3"]
+    if layout == "linked":
+        expected = {"hooks": "True", "prefix": "/opt/venv", "program": str(program)}
+        assert (done["outputs"], done["root"]["attempts"]) == ([expected], 1), done["root"]
+    else:
+        assert (done["phase"], done["root"]["attempts"]) == ("FAILED", 1), done["root"]
+        assert "WINGBEAT_HOOKS=off" in str(done["root"])

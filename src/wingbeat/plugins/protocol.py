@@ -23,11 +23,9 @@ TAKEN_ALONG = "TakenAlong"
 PREEMPTED = "Preempted"
 """Code of an attempt that Kueue or Slurm evicted to give its resources to other work."""
 NODE_FAILURE = "NodeFailure"
-HOOKS_UNAVAILABLE = "HooksUnavailable"
-"""Code of a launch whose container could not start with the replay hooks. The next launch has none."""
 WITHDRAWN = "Withdrawn"
 """Code of a launch that a pause took back while it waited for a node."""
-UNCHARGED = frozenset({SERVER_STOPPED, TAKEN_ALONG, PREEMPTED, HOOKS_UNAVAILABLE, WITHDRAWN})
+UNCHARGED = frozenset({SERVER_STOPPED, TAKEN_ALONG, PREEMPTED, WITHDRAWN})
 """System failures with these codes say nothing of the action: it starts again and no budget is charged."""
 
 

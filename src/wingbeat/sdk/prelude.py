@@ -1,7 +1,7 @@
 """Starts a bundled script in place of `a0` or `fserve`, in a pod: `python3 -ISc PRELUDE BUNDLE... a0 ...`.
 
 An image's `python3` need not be the interpreter of its `a0`. It may be old or minimal, so this file is valid in Python
-3.4 and imports very little. It always ends in an `exec`: of that interpreter or, with a warning, of plain `a0`.
+3.4 and imports very little. Where the script cannot start, a task fails, and an app starts plain `fserve`.
 """
 
 # ruff: noqa: PTH113, PTH118, PTH120, RUF005
@@ -17,11 +17,6 @@ _GENERATED = re.compile(
 """A line of the script that pip, uv or conda generates. The bundle replaces only such a script."""
 _SHELL_HEADER = re.compile(r"#!/bin/sh\n'''exec' (.*) \"\$0\" \"\$@\".*\n' '''\n")
 """What installers write where a `#!` line cannot name the interpreter."""
-_LOSSES = {
-    "a0": "this task runs without replay, so a relaunch may repeat finished work, and values may change",
-    "fserve": "this app reaches no bucket but the server's, and that only with S3",
-}
-"""By program, what it lacks without the bundle."""
 _OWN_FOLDER = '"$(dirname -- "$(realpath -- "$0")")"'
 _LIKE_A_SCRIPT = """\
 import sys
@@ -64,7 +59,7 @@ def _environment() -> "dict[bytes, bytes]":
 
 
 def main(bundle: str, *words: str) -> None:
-    start = next(index for index, word in enumerate(words) if word in _LOSSES)
+    start = next(index for index, word in enumerate(words) if word in ("a0", "fserve"))
     parts, program, arguments = list(words[:start]), words[start], words[start + 1 :]
     environment = _environment()
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these, and `exec` would keep that.
@@ -78,7 +73,11 @@ def main(bundle: str, *words: str) -> None:
         command += ["-c", _LIKE_A_SCRIPT.format(script, folder) + bundle] + parts + [script]
         os.execve(command[0], command + list(arguments), environment)
     except Exception as error:
-        print("wingbeat: " + _LOSSES[program] + ":", error, file=sys.stderr, flush=True)
+        if program == "a0":
+            print("wingbeat: python3 cannot execute a0 with the hooks:", error, file=sys.stderr)
+            sys.exit(127)
+        loss = "this app reaches no bucket but the server's, and that only with S3:"
+        print("wingbeat:", loss, error, file=sys.stderr, flush=True)
     try:
         os.execvpe(program, [program] + list(arguments), environment)
     except OSError as error:

@@ -92,18 +92,24 @@ def test_the_hooks_start_in_the_process_that_a0_would_have(layout, tmp_path):
 
 
 @pytest.mark.parametrize("kind", WRAPPERS)
-def test_a_wrapper_runs_unchanged_with_a_warning(kind, tmp_path):
-    image = Image(tmp_path, WRAPPERS[kind])
-    hooked = image.hooked()
-    assert (hooked.returncode, hooked.stdout) == (0, image.run().stdout)
-    assert "runs without replay" in hooked.stderr and "is a wrapper" in hooked.stderr
+def test_a_task_does_not_run_behind_a_wrapper(kind, tmp_path):
+    hooked = Image(tmp_path, WRAPPERS[kind]).hooked()
+    assert (hooked.returncode, hooked.stdout) == (127, "")
+    assert _START_ERROR.search(hooked.stderr) and "is a wrapper" in hooked.stderr
 
 
-def test_a_task_that_the_sdk_starts_again_under_a_profiler_runs_unchanged_with_a_warning(tmp_path):
-    image = Image(tmp_path, GENERATED["pip"])
-    hooked = image.hooked(_F_EXEC_WRAPPER="nsys launch")
-    assert (hooked.returncode, hooked.stdout) == (0, image.run(_F_EXEC_WRAPPER="nsys launch").stdout)
-    assert "runs without replay" in hooked.stderr and "_F_EXEC_WRAPPER" in hooked.stderr
+def test_a_task_that_the_sdk_would_start_again_under_a_profiler_does_not_run(tmp_path):
+    hooked = Image(tmp_path, GENERATED["pip"]).hooked(_F_EXEC_WRAPPER="nsys launch")
+    assert (hooked.returncode, hooked.stdout) == (127, "")
+    assert _START_ERROR.search(hooked.stderr) and "_F_EXEC_WRAPPER" in hooked.stderr
+
+
+def test_an_app_runs_behind_a_wrapper_with_a_warning(tmp_path):
+    image = Image(tmp_path, WRAPPERS["shell"])
+    (image.bin / "a0").rename(image.bin / "fserve")
+    done = image.run(*in_place_of_a0(HOOKS)[:3], STAND_IN, "fserve")
+    assert (done.returncode, done.stdout) == (0, image.run("fserve").stdout)
+    assert "reaches no bucket" in done.stderr
 
 
 def test_a_missing_a0_is_a_start_error(tmp_path):

@@ -14,10 +14,9 @@ from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
 from wingbeat.plugins.pod.editor import protect_editor
 from wingbeat.plugins.pod.pods import ContainerState, ContainerStatus, Metadata, Pod, Terminated
 from wingbeat.plugins.pod.replay import (
+    _START_ERROR,
     ANNOTATION_HOOKS,
-    ANNOTATION_NO_HOOKS,
     HOOKS,
-    REMEMBERED,
     VALUE_HOOKS,
     ReplayHooks,
     has_replay_hooks,
@@ -33,15 +32,15 @@ from wingbeat.sdk.values.metadata import ORDER_KEY
 from wingbeat.sdk.worker import pod_source
 from wingbeat.storage import FolderStorage
 
-from .support import CONTRACT, NOW, context, template
+from .support import CONTRACT, context, template
 
 SERVE = msgspec.structs.replace(CONTRACT, replay=True, replay_events=True)
 
 
-def made(attempt, contract=SERVE, hooks=None, **options):
+def made(attempt, contract=SERVE, **options):
     pod = build_pod(attempt, PodSettings(), contract, namespace="flyte", secrets_follow=True, **options)
     protect_editor(pod, attempt, lambda: b"key")
-    (hooks or ReplayHooks()).add(pod, attempt, contract)
+    ReplayHooks().add(pod, attempt, contract)
     return pod
 
 
@@ -139,6 +138,8 @@ def test_debug_sessions_other_commands_and_pods_of_operators_stay_unchanged():
     raw.container.data_config.enabled = True
     for attempt in (context(template(), env_vars={"_F_E_VS": "1"}), context(other), context(raw)):
         assert made(attempt) == made(attempt, CONTRACT)
+    base = {"spec": {"containers": [{"name": "default", "env": [{"name": "_F_E_VS", "value": "1"}]}]}}
+    assert made(context(template()), pod_template=base) == made(context(template()), CONTRACT, pod_template=base)
     head, plain = (
         build_pod(context(template()), PodSettings(), each, namespace="flyte", role=Role(container="head"))
         for each in (SERVE, CONTRACT)
@@ -146,11 +147,22 @@ def test_debug_sessions_other_commands_and_pods_of_operators_stay_unchanged():
     assert head == plain
 
 
-def test_a_command_that_a_pod_template_puts_in_front_of_a0_stays_and_is_reported():
+def test_a_command_that_a_pod_template_puts_in_front_of_a0_starts_the_hooks_as_an_entry_point_does():
     base = {"spec": {"containers": [{"name": "default", "command": ["launcher"]}]}}
-    pod, plain = (made(context(template()), each, pod_template=base) for each in (SERVE, CONTRACT))
-    assert pod["spec"] == plain["spec"]
-    assert "pod template" in pod["metadata"]["annotations"][ANNOTATION_NO_HOOKS]
+    (container,) = made(context(template()), pod_template=base)["spec"]["containers"]
+    (without,) = made(context(template()))["spec"]["containers"]
+    assert (container["command"], container["args"]) == (["launcher"], without["args"])
+
+
+@pytest.mark.usefixtures("starts_processes")
+def test_the_loader_ends_a_task_whose_sdk_it_cannot_patch():
+    program = """
+import wingbeat.sdk.runtime.hooks_loader as loader, flyte._internal.runtime.entrypoints as sdk
+del sdk.load_and_run_task
+loader.install()
+"""
+    done = subprocess.run([sys.executable, "-c", program], env={HOOKS_VARIABLE: "a b"}, capture_output=True, text=True)
+    assert done.returncode == 1 and _START_ERROR.search(done.stderr), done.stderr
 
 
 def test_pods_with_the_hooks_are_told_where_their_secrets_are():
@@ -174,17 +186,8 @@ def test_pods_with_the_hooks_are_told_where_their_secrets_are():
     assert worker(SERVE)["metadata"] == worker(CONTRACT)["metadata"]
 
 
-def test_an_image_that_could_not_start_is_remembered_for_a_while():
-    hooks, attempt, other = ReplayHooks(), context(template()), template()
-    other.container.image = "example/image:2"
-    hooks.fall_back(Pod(Metadata(annotations=made(attempt)["metadata"]["annotations"])), "", NOW)
-    assert made(attempt, hooks=hooks)["spec"] == made(attempt, CONTRACT)["spec"]
-    for unaffected in (context(other), msgspec.structs.replace(attempt, now=NOW + REMEMBERED)):
-        assert ANNOTATION_HOOKS in made(unaffected, hooks=hooks)["metadata"]["annotations"]
-
-
 @pytest.mark.parametrize(
-    ("code", "text", "falls_back"),
+    ("code", "text", "blamed"),
     [
         (128, 'unable to start container process: exec: "python3": executable file not found in $PATH: unknown', True),
         (127, "[FATAL tini (7)] exec python3 failed: No such file or directory", True),
@@ -198,9 +201,9 @@ def test_an_image_that_could_not_start_is_remembered_for_a_while():
         (128, 'exec: "/entry.sh": stat /entry.sh: no such file or directory', False),
     ],
 )
-def test_only_a_failure_to_start_the_hooks_falls_back(code, text, falls_back):
+def test_only_a_failure_to_start_the_hooks_is_blamed_on_them(code, text, blamed):
     def container(message):
         return ContainerStatus(state=ContainerState(terminated=Terminated(exit_code=code, message=message)))
 
-    assert bool(start_error(container(text), [])) == falls_back
-    assert bool(start_error(container(""), text.splitlines())) == falls_back
+    assert bool(start_error(container(text), [])) == blamed
+    assert bool(start_error(container(""), text.splitlines())) == blamed

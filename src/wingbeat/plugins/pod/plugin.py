@@ -31,7 +31,7 @@ from wingbeat.plugins.pod.nodes import released, tolerate_lost_node
 from wingbeat.plugins.pod.owner import NamespaceOwner
 from wingbeat.plugins.pod.pods import Pod, decode_pod
 from wingbeat.plugins.pod.problems import state_after
-from wingbeat.plugins.pod.replay import ReplayHooks, has_replay_hooks, start_error, suspect, warn_without_hooks
+from wingbeat.plugins.pod.replay import ReplayHooks, cannot_start, has_replay_hooks, start_error, suspect
 from wingbeat.plugins.pod.settings import Json, PodSettings
 from wingbeat.plugins.pod.sidecars import annotate, task_container
 from wingbeat.plugins.pod.watch import PODS, PodWatch
@@ -123,7 +123,6 @@ class PodPlugin(KubernetesPlugin[Pod]):
         if state and (pod := self.cache.get(state.get(self.kind, ""))):
             await annotate(self._client, self._namespace, pod, context.template)
             transition = announce_editor(transition, context, pod)
-            transition = warn_without_hooks(transition, context, pod)
         if transition.phase is not PluginPhase.INITIALIZING or not state:
             return transition
         pod = self.cache.get(state[self.kind])
@@ -282,7 +281,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         if found is not None and (container := suspect(found)) is not None:
             log = await self._last_lines(context, found) if container.state.terminated else []
             if cause := start_error(container, log):
-                return self._replay.fall_back(found, cause, context.now)
+                raise cannot_start(found, cause)
         transition = await super()._transition(context, found, verdict, state)
         if found is not None and (evicted := await self._evicted_unmarked(context, found, verdict, transition)):
             return await super()._transition(context, found, evicted, state)

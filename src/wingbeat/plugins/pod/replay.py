@@ -1,4 +1,4 @@
-"""Gives a task's pod the replay hooks, and leaves them out where its container cannot start with them.
+"""Gives a task's pod the replay hooks, and fails the task if its container cannot start with them.
 
 A task that has turned replay off gets only the hooks for values."""
 
@@ -10,7 +10,6 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-import msgspec
 from cachetools import LRUCache
 
 from wingbeat.execution import Contract, TaskExecutionContext
@@ -24,11 +23,10 @@ from wingbeat.plugins.pod.patched import name_secrets
 from wingbeat.plugins.pod.pods import ContainerStatus, Pod
 from wingbeat.plugins.pod.settings import Json
 from wingbeat.plugins.pod.targets import PRIMARY
-from wingbeat.plugins.protocol import HOOKS_UNAVAILABLE, Transition
-from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
+from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.sdk.bundle import in_place_of_a0, library
 from wingbeat.sdk.replay import contract as hooks_contract
-from wingbeat.sdk.runtime import hooks_loader, proxied_loader
+from wingbeat.sdk.runtime import editor, hooks_loader, proxied_loader
 from wingbeat.sdk.runtime.bucket_proxy import PROXY_VARIABLE
 from wingbeat.sdk.values import hooks as value_hooks
 from wingbeat.storage import OutsideStorage, Storage, StorageUnavailable
@@ -41,15 +39,11 @@ OPT_OUT = "WINGBEAT_HOOKS"
 """If this variable of a task or run is `off`, the pod starts `a0` itself."""
 REMEMBERED_RUNS = 10_000
 ANNOTATION_HOOKS = "wingbeat.dev/replay"
-"""On pods with the hooks: a digest of what decides whether they can start."""
+"""On pods with the hooks."""
 ANNOTATION_VALUES_ONLY = "wingbeat.dev/values-only"
 """Beside that, on pods that have only the hooks for values."""
-ANNOTATION_NO_HOOKS = "wingbeat.dev/no-replay"
-"""On pods that should have the hooks and do not: the reason."""
 REMEMBERED = dt.timedelta(hours=1)
-"""After that, a tag may name a repaired image."""
-_CANNOT_START = 'its image needs python3 and a0 on PATH, and any entry point must end in `exec "$@"`'
-_OWN_COMMAND = "its pod template puts a command in front of a0; make that the image's entry point instead"
+"""After that, a run's copy of the hooks is written again."""
 _START_CODES = (1, 2, 126, 127, 128)
 """Those of container runtimes, shells and init programs that cannot execute a command."""
 _START_ERROR = re.compile(
@@ -62,15 +56,9 @@ _SDK_STARTED = "Flyte runtime started"
 
 
 class ReplayHooks:
-    """Adds the hooks to the pods of one namespace, and remembers the images that could not start with them.
-
-    After `fall_back`, the next pod of that action has no hooks, so the uncharged relaunch does not repeat. A new leader
-    starts with no memory, which costs one more such relaunch.
-    """
+    """Adds the hooks to the pods of one namespace. A task that should have them never runs without them."""
 
     def __init__(self) -> None:
-        self._unfit: dict[str, dt.datetime] = {}
-        """By the value of `ANNOTATION_HOOKS`, when it last failed."""
         self._stored: LRUCache[str, dt.datetime] = LRUCache(REMEMBERED_RUNS)
         """By the URI of a run's copy of the hooks, when it was written."""
 
@@ -102,24 +90,19 @@ class ReplayHooks:
         container = next(each for each in pod["spec"]["containers"] if each["name"] == annotations[PRIMARY])
         if any(each["name"] == OPT_OUT and each.get("value", "").strip().lower() == "off" for each in container["env"]):
             return
-        part = "command" if container.get("command") else "args"
-        if (container.get(part) or [""])[0] != "a0":
-            annotations[ANNOTATION_NO_HOOKS] = _OWN_COMMAND
-            return
-        path = [each for each in container["env"] if each["name"] == "PATH"]
-        inputs = msgspec.json.encode([context.id.project, container.get("image"), part, path])
-        key = hashlib.sha256(inputs).hexdigest()[:16]
-        if (failed := self._unfit.get(key)) and context.now - failed < REMEMBERED:
-            annotations[ANNOTATION_NO_HOOKS] = _CANNOT_START
-            return
-        annotations[ANNOTATION_HOOKS] = key
+        if any(each["name"] == editor.ADDRESS_VARIABLE for each in container["env"]):
+            return  # The cluster's defaults have made it a debug session.
+        # What a pod template puts in front of `a0` starts the hooks, as an entry point does.
+        words = container["command" if "a0" in (container.get("command") or ()) else "args"]
+        start = words.index("a0")
+        annotations[ANNOTATION_HOOKS] = "true"
         if not variables:
             annotations[ANNOTATION_VALUES_ONLY] = "true"
             name_secrets(container, context.template)
-            container[part] = [*in_place_of_a0(VALUE_HOOKS), *container[part]]
+            words[start:start] = in_place_of_a0(VALUE_HOOKS)
             return
         loader = PROXIED_LOADER if any(each["name"] == PROXY_VARIABLE for each in container["env"]) else LOADER
-        container[part] = [*in_place_of_a0(loader if location else HOOKS), *container[part]]
+        words[start:start] = in_place_of_a0(loader if location else HOOKS)
         name_secrets(container, context.template)
         if location:
             variables = variables | {hooks_loader.HOOKS_VARIABLE: location}
@@ -129,14 +112,6 @@ class ReplayHooks:
         ]
         if may_suspend(context):
             pod["metadata"]["labels"][LABEL_RELAUNCHED] = "true"  # so that `handback` deletes it
-
-    def fall_back(self, pod: Pod, cause: str, now: dt.datetime) -> Transition:
-        """The end of a launch whose container could not start with the hooks."""
-        self._unfit = {key: at for key, at in self._unfit.items() if now - at < REMEMBERED}
-        self._unfit[pod.metadata.annotations[ANNOTATION_HOOKS]] = now
-        message = f"pod {pod.metadata.name} could not start with the replay hooks, and is replaced: {cause[:300]}"
-        error = ErrorInfo(message=message, code=HOOKS_UNAVAILABLE, kind=ErrorKind.SYSTEM)
-        return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=error)
 
 
 def has_replay_hooks(pod: Pod) -> bool:
@@ -167,12 +142,11 @@ def start_error(container: ContainerStatus, log: Sequence[str]) -> str:
     return next((line for line in lines[-3:] if _START_ERROR.search(line[:1000])), "")
 
 
-def warn_without_hooks(transition: Transition, context: TaskExecutionContext, pod: Pod) -> Transition:
-    """Add the warning for a pod that should have the hooks, once per pod."""
-    why, state = pod.metadata.annotations.get(ANNOTATION_NO_HOOKS), transition.state or context.state or {}
-    if not why or state.get("withoutHooks") == pod.metadata.uid:
-        return transition
-    message = f"the task runs without replay, so a relaunch may repeat finished work, and values may change: {why}"
-    reasons = (*transition.reasons, Reason(message, context.now, warning=True))
-    state = {**state, "withoutHooks": pod.metadata.uid}
-    return msgspec.structs.replace(transition, reasons=reasons, state=state, can_wait=False)
+def cannot_start(pod: Pod, cause: str) -> PermanentPluginError:
+    """For a `start_error`."""
+    return PermanentPluginError(
+        "HooksUnavailable",
+        f"pod {pod.metadata.name} could not start with Wingbeat's hooks: {cause[:300]}. Its image needs python3 and "
+        f'the SDK\'s own a0 on PATH, and any entry point must end in `exec "$@"`. Or set {OPT_OUT}=off in the '
+        "task's env_vars: a relaunch may then repeat finished work, and values may change on their way",
+    )

@@ -27,7 +27,7 @@ from wingbeat.plugins.pod import (
 from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
 from wingbeat.plugins.pod.kueue import LABEL_PRIORITY, LABEL_QUEUE
 from wingbeat.plugins.pod.pods import LABEL_ACTION
-from wingbeat.plugins.pod.replay import ANNOTATION_HOOKS, ANNOTATION_NO_HOOKS, ANNOTATION_VALUES_ONLY
+from wingbeat.plugins.pod.replay import ANNOTATION_HOOKS, ANNOTATION_VALUES_ONLY
 from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.reusable.pool import Policy
 
@@ -64,7 +64,7 @@ def shared_pod(
         for label, value in about["labels"].items()
         if label not in _OF_ACTIONS and (label in _KEPT or label not in of_action.labels)
     }
-    dropped = {*of_action.annotations, ANNOTATION_HOOKS, ANNOTATION_NO_HOOKS, ANNOTATION_VALUES_ONLY}
+    dropped = {*of_action.annotations, ANNOTATION_HOOKS, ANNOTATION_VALUES_ONLY}
     annotations = {label: value for label, value in about["annotations"].items() if label not in dropped}
     container = next(each for each in spec["containers"] if each["name"] == annotations[PRIMARY])
     if container["name"].startswith(of_action.name or context.id.object_name):

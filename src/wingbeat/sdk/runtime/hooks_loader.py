@@ -35,8 +35,7 @@ def install() -> None:
         entrypoints: Any = import_module("flyte._internal.runtime.entrypoints")
         original = entrypoints.load_and_run_task
     except (ImportError, AttributeError) as error:
-        print(f"wingbeat: a relaunch of this task may repeat work: its flyte does not fit: {error}", file=sys.stderr)
-        return
+        sys.exit(f"wingbeat: python3 cannot execute a0 with the hooks: its flyte does not fit: {error}")
 
     async def load_and_run_task(*args: Any, **kwargs: Any) -> Any:
         await _enable(digest, uri)
