@@ -73,7 +73,7 @@ def test_a_job_with_a_secret_masks_its_output_also_without_a_token(name: str):
     assert "-ISc" not in json.dumps(build_all(kind, template).body)
     template.security_context.secrets.add(key="api-key", env_var="API_KEY")
     body = build_all(kind, template, PodSettings(secrets_webhook=True))[:2]
-    assert ("-ISc" in json.dumps(body)) == (SOURCES_VARIABLE in json.dumps(body)) == (kind is not SPARK)
+    assert "-ISc" in json.dumps(body) and SOURCES_VARIABLE in json.dumps(body)
 
 
 @pytest.mark.parametrize(

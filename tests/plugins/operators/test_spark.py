@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -36,6 +39,31 @@ def test_the_task_is_the_driver_and_its_command_is_said_once():
     assert env(driver)["ACTION_NAME"] == "a0"
     assert spec["sparkVersion"] >= "3", "without it the operator leaves out pod templates"
     assert spec["sparkConf"]["spark.pyspark.python"] == "/usr/bin/python3"
+
+
+DRIVER_PROGRAM = """
+import os, flyte._bin.runtime as runtime
+runtime._run_action = lambda *args, **options: print("key:", os.environ["API_KEY"], os.environ.get("PROFILED"))
+runtime._pass_through()
+"""
+
+
+@pytest.mark.usefixtures("starts_processes")
+@pytest.mark.parametrize(("wrapper", "printed"), [("", "None"), ("env PROFILED=yes", "yes")])
+def test_the_drivers_python_masks_secrets_in_what_it_prints(tmp_path, wrapper, printed):
+    made = task(SPARK, custom(executorPath=sys.executable))
+    made.security_context.secrets.add(key="api-key", env_var="API_KEY")
+    if wrapper:
+        made.container.env.add(key="_F_EXEC_WRAPPER", value=wrapper)
+    spec = build(SPARK, made, PodSettings(secrets_webhook=True))["spec"]
+    assert spec["arguments"][0] == "a0"
+    (main := tmp_path / "runtime.py").write_text(DRIVER_PROGRAM)
+    given = env(container(spec["driver"]["template"], "spark-kubernetes-driver"))
+    variables = {name: value for name, value in given.items() if isinstance(value, str)}
+    variables |= {"API_KEY": "correct horse", "PATH": f"{Path(sys.executable).parent}:/usr/bin"}
+    command = [sys.executable, main, "a0", "-i", "in", "-o", "out", "-v", "1", "--run-base-dir", "base"]
+    done = subprocess.run(command, env=variables, cwd=tmp_path, capture_output=True, text=True)
+    assert done.stdout == f"key: *** {printed}\n", done.stderr
 
 
 def test_sizes_and_limits_follow_from_sparks_own_settings():

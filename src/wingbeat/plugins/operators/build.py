@@ -69,7 +69,7 @@ def build_job(
         give_bucket_key(body["spec"], context.id)
         main = body["spec"]["containers"][0]
         has_secrets = context.template.security_context.secrets or any(map(is_credential, main["env"]))
-        if has_secrets and not kind.writes_command:
+        if has_secrets:
             mask_output(main, context.template)
         specs.append(body["spec"])
         about = body["metadata"]

@@ -61,8 +61,6 @@ class Kind(msgspec.Struct, frozen=True, kw_only=True):
     """Where the job's own page is, in words with a URL; empty while its `status` does not say."""
     shared: Resource | None = None
     """What its jobs may need and share."""
-    writes_command: bool = False
-    """The operator chooses the program of the task's container, and takes only its arguments."""
     restarts_pods: bool = False
     """The operator replaces all pods within one attempt, and its status then looks like that of a first start."""
     runner: Callable[[Json], str] = lambda status: ""

@@ -22,6 +22,7 @@ from wingbeat.plugins.operators.kinds import (
     succeeded,
 )
 from wingbeat.plugins.pod import Role, Verdict
+from wingbeat.plugins.pod.patched import mask_through_sdk
 
 DRIVER, EXECUTOR = "spark-kubernetes-driver", "spark-kubernetes-executor"
 ACCOUNT = "spark"
@@ -70,6 +71,7 @@ def build(job: Job) -> Json:
         )
     )
     container = main_container(driver, DRIVER)
+    mask_through_sdk(container, conf.get("spark.pyspark.driver.python") or conf.get("spark.pyspark.python", "python3"))
     arguments = container["args"]
     # Spark writes the command itself, from these.
     container["command"] = container["args"] = []
@@ -184,5 +186,4 @@ SPARK = Kind(
     judge=judge,
     page=page,
     check_confined=check_confined,
-    writes_command=True,
 )
