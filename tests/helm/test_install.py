@@ -192,7 +192,11 @@ def test_controller_takes_over_and_hands_back(site):
     site.create(
         "ConfigMap",
         "flyte",
-        data={"001-plugins.yaml": plugins, "003-storage.yaml": f"storage: {{container: {BUCKET}}}"},
+        data={
+            "001-plugins.yaml": plugins,
+            "003-storage.yaml": f"storage: {{container: {BUCKET}}}",
+            "100-inline-config.yaml": "executor: {leaderElect: true}",
+        },
     )
     with rival(api, namespace, site.folder) as has_led:
         until(has_led, "Flyte leads")

@@ -84,6 +84,7 @@ async def test_preflight_names_a_wrong_namespace_and_missing_settings(client, na
         ("WARN", "Flyte's configuration gives no endpoint"),
         ("WARN", "Flyte's configuration gives no storage"),
         ("FAIL", "Flyte's TaskActions are in namespace ml"),
+        ("FAIL", "Flyte's executor.leaderElect is not true"),
     ]
 
 
@@ -164,3 +165,25 @@ async def test_serve_neither_abandons_actions_nor_competes_for_flytes_lease(idle
     assert await coexistence.serve_conflict(client, in_cluster) == ""
     await Election(client, namespace=namespace, identity=f"flyte_{uuid.uuid4()}").acquire()
     assert "belongs to a Flyte installation" in await coexistence.serve_conflict(client, in_cluster)
+
+
+async def test_the_controller_refuses_a_flyte_configuration_without_leader_election(namespace, kubeconfig, tmp_path):
+    (config := tmp_path / "flyte.yaml").write_text("executor: {}")
+    options = ["--namespace", namespace, "--kubeconfig", kubeconfig, "--host=127.0.0.1", "--flyte-config", config]
+    options += ["--storage", tmp_path / "storage", "--endpoint=http://127.0.0.1:9"]
+    result = await asyncio.to_thread(Cli(tmp_path), "controller", *options)
+    assert result.code == 1 and "leaderElect" in result.err
+
+
+async def test_the_controller_refuses_an_executor_that_works_without_the_lease(idle, client, namespace, tmp_path):
+    (config := tmp_path / "flyte.yaml").write_text("executor: {leaderElect: true}")
+    with_config, without = Settings(namespace=namespace, flyte_config=config), Settings(namespace=namespace)
+    await idle.create()
+    assert await coexistence.controller_conflict(client, with_config) == ""
+    async with Client(client.credentials, agent="flyte/v0.0.0") as flyte:
+        path = TASKACTIONS.path(namespace, "r1-a0", "status")
+        await flyte.request("PATCH", path, body={"status": {"pluginPhaseVersion": 1}}, content_type=MERGE)
+    for settings in (with_config, without):
+        assert "without the leader lease" in await coexistence.controller_conflict(client, settings)
+    await Election(client, namespace=namespace, identity=f"flyte_{uuid.uuid4()}").acquire()
+    assert await coexistence.controller_conflict(client, without) == ""

@@ -37,7 +37,7 @@ class Imported(msgspec.Struct, kw_only=True):
     variables: dict[str, str] = {}
     """For the server's own access to the bucket."""
     ignored: list[str] = []
-    leader_elect: bool | None = None
+    leader_elect: bool = False
 
     @property
     def report(self) -> str:
@@ -104,7 +104,7 @@ def _convert(documents: list[Document], source: str, own: list[Document], pods: 
     try:
         layers.add(config.pod_section(), from_flyte=True)
         result.settings = _settings(config, layers.values.get("default-env-vars", {}))
-        result.leader_elect = config.take("executor.leaderElect")
+        result.leader_elect = str(config.take("executor.leaderElect")).lower() == "true"
         for name, (key, older) in _S3_VARIABLES.items():
             if value := config.take(f"storage.stow.config.{key}") or config.take(f"storage.connection.{older}"):
                 result.variables[name] = str(value)

@@ -7,7 +7,7 @@ import contextlib
 import datetime as dt
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 import structlog
@@ -28,6 +28,13 @@ CHECK_SECONDS = 15.0
 RETRY_SECONDS = 2.0
 SAMPLE = 20
 """Another executor writes to all TaskActions, so a few reveal it."""
+_EVER = dt.datetime.min.replace(tzinfo=dt.UTC)
+_ELECT = (
+    "so both executors would run every task. Set `executor: {leaderElect: true}` in Flyte's configuration, grant it "
+    "get, create and update on leases, and restart it"
+)
+
+Conflict = Callable[[Client, Settings], Awaitable[str]]
 
 
 async def find(client: Client, path: str) -> Any:
@@ -52,12 +59,11 @@ async def find_all(client: Client, path: str, labels: str = "") -> list[Any]:
         return []
 
 
-async def serve_conflict(client: Client, settings: Settings, *, wait: bool = False) -> str:
-    """Why `wingbeat serve` must not run in its namespace, or "". With `wait`, an outage of the API server is waited
-    out; otherwise it counts as no conflict."""
+async def find_conflict(check: Conflict, client: Client, settings: Settings, *, wait: bool) -> str:
+    """With `wait`, an outage of the API server is waited out; otherwise it counts as no conflict."""
     while True:
         try:
-            return await _serve_conflict(client, settings)
+            return await check(client, settings)
         except Unreachable as error:
             if not wait:
                 return ""
@@ -65,7 +71,23 @@ async def serve_conflict(client: Client, settings: Settings, *, wait: bool = Fal
             await asyncio.sleep(RETRY_SECONDS)
 
 
-async def _serve_conflict(client: Client, settings: Settings) -> str:
+async def controller_conflict(client: Client, settings: Settings) -> str:
+    """Why `wingbeat controller` must not run in its namespace, or "". Raises Unreachable."""
+    namespace = settings.namespace
+    if settings.flyte_config and not settings.imported.leader_elect:
+        return f"Flyte's configuration in {settings.flyte_config} has no leader election, {_ELECT}"
+    with contextlib.suppress(ApiError):
+        if not settings.lease or await find(client, LEASES.path(namespace, FLYTE_LEASE)):
+            return ""
+        page = await list_page(client, TASKACTIONS.path(namespace), limit=SAMPLE)
+        if writers := {name for each in page.items for name in _writers(json.loads(bytes(each)), _EVER)}:
+            names = ", ".join(sorted(writers))
+            return f"{names} has reconciled TaskActions in namespace {namespace} without the leader lease, {_ELECT}"
+    return ""
+
+
+async def serve_conflict(client: Client, settings: Settings) -> str:
+    """Why `wingbeat serve` must not run in its namespace, or "". Raises Unreachable."""
     namespace = settings.namespace
     with contextlib.suppress(ApiError):
         lease = await find(client, LEASES.path(namespace, FLYTE_LEASE))

@@ -119,8 +119,8 @@ class Preflight:
                 f"raw data moves from each action's prefix to {storage.rstrip('/')}/raw/",
                 "review bucket rules",
             )
-        if imported.leader_elect is False:
-            yield "FAIL", "Flyte's executor.leaderElect is false", "set it to true, and restart Flyte"
+        if not imported.leader_elect:
+            yield "FAIL", "Flyte's executor.leaderElect is not true", "set it to true, and restart Flyte"
 
     async def lease(self) -> AsyncIterator[Result]:
         lease = await find(self._client, LEASES.path(self._namespace, FLYTE_LEASE))

@@ -32,7 +32,7 @@ from wingbeat.server.assembly import log as log
 from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, bucket_of, unless_stopped
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
 from wingbeat.server.kubernetes.cluster_apps import app_listeners, cluster_apps, guard_image
-from wingbeat.server.kubernetes.coexistence import serve_conflict
+from wingbeat.server.kubernetes.coexistence import controller_conflict, find_conflict, serve_conflict
 from wingbeat.server.kubernetes.diagnosis import DOCTOR, Diagnosis
 from wingbeat.server.kubernetes.home import namespace_home, wait_for_home
 from wingbeat.server.kubernetes.image_builds import ImageBuilds
@@ -84,7 +84,8 @@ class _OnKubernetes(Assembly):
         self.run_logs = self.job_logs = JobLogs(self.storage)
 
     async def _refuse_conflict(self, *, wait: bool) -> None:
-        if self.has_control_plane and (conflict := await serve_conflict(self.client, self.settings, wait=wait)):
+        check = serve_conflict if self.has_control_plane else controller_conflict
+        if conflict := await find_conflict(check, self.client, self.settings, wait=wait):
             raise NotInstalled(conflict)
 
     async def _build_engine(self, storage: Storage, **own: Any) -> None:
