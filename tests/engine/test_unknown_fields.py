@@ -3,20 +3,31 @@
 import json
 
 import pytest
-from engine_support import RUN, SUCCESS, new_action
+from engine_support import SUCCESS, new_action
 
+from wingbeat.engine.decide import Policy
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import encode
 from wingbeat.stores.kubernetes.objects import decode
 
 
-@pytest.mark.parametrize("fields", [{}, {"podTemplateName": "gpu", "address": {"port": 1}}])
-async def test_it_runs_with_one_warning_that_names_them(world, fields):
+async def outcome(world, fields, phase):
     body = json.loads(encode(new_action("a0")))
     body["spec"] |= fields
     world.plugin.say["a0", 1] = [SUCCESS]
     await world.create(decode(json.dumps(body).encode())[0])
-    await world.phase("a0", ActionPhase.SUCCEEDED)
-    (attempt,) = await world.records.attempts(RUN.action("a0"))
-    warnings = [reason.message for reason in attempt.reasons if reason.warning]
-    assert ["ignores: address, podTemplateName;" in each for each in warnings] == ([True] if fields else [])
+    return await world.phase("a0", phase)
+
+
+async def test_it_fails_with_an_error_that_names_them_and_the_setting(world):
+    record = await outcome(world, {"podTemplateName": "gpu", "address": {"port": 1}}, ActionPhase.FAILED)
+    assert record.error.code == "InvalidSpec"
+    assert "address, podTemplateName" in record.error.message and "ignore_spec_fields" in record.error.message
+
+
+@pytest.mark.parametrize("fields", [{}, {"a": "", "b": {}, "c": [], "d": None}, {"address": {"port": 1}}])
+async def test_it_runs_if_they_are_empty_or_listed_as_ignorable(world, fields):
+    await world.controller.stop()
+    world.controller = world.new_controller(policy=Policy(ignore_spec_fields=("address",)))
+    await world.controller.start()
+    assert (await outcome(world, fields, ActionPhase.SUCCEEDED)).error is None

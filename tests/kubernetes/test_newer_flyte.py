@@ -15,7 +15,7 @@ from wingbeat.settings.model import Settings
 from .world import idle_world
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.slow, pytest.mark.timeout(300)]
-UNKNOWN = "spec fields that Wingbeat does not know, and ignores: podTemplateName, recoveredFrom.forkedAt"
+UNKNOWN = "spec fields that Wingbeat does not know: podTemplateName, recoveredFrom.forkedAt"
 
 
 async def test_preflight_and_the_start_name_unknown_fields(api_server, tmp_path):

@@ -237,8 +237,8 @@ class Controller:
             if refusals := ". ".join(each.refusal for each in findings if each.refused):
                 return _reject(r, "InvalidSpec", refusals)
             r.events = tuple(Reason(each.warning, r.now, warning=True) for each in findings)
-        if warning := unknown_fields.warning_for(r.action):
-            r.events += (Reason(warning, r.now, warning=True),)
+        if refusal := unknown_fields.refusal_for(r.action, self._policy.ignore_spec_fields):
+            return _reject(r, "InvalidSpec", refusal)
         return workload
 
     async def _check_cache(self, r: _Reconcile, workload: Workload, step: Step) -> Decision | None:

@@ -58,6 +58,8 @@ class Policy(msgspec.Struct, frozen=True):
     """The same for the news that it runs."""
     gather_queued: float = 0.0
     """A longer delay for a first launch that is still queued, which is the phase that clients already see."""
+    ignore_spec_fields: tuple[str, ...] = ()
+    """Those of a newer Flyte with which an action runs, although they have no effect."""
 
 
 def decide_invalid(action: TaskAction, state: EngineState, code: str, message: str, now: dt.datetime) -> Decision:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -12,7 +12,12 @@ from wingbeat.resources.taskaction import TaskAction, TaskActionSpec
 
 ANNOTATION_UNKNOWN_FIELDS = "wingbeat.dev/unknown-spec-fields"
 """Their names, with commas. It exists only in memory."""
-REMEDY = "upgrade Wingbeat, or check that your tasks do not depend on them"
+REMEDY = (
+    "a task that sets one cannot run. Upgrade Wingbeat or, if no task depends on them, list them in the setting "
+    "ignore_spec_fields"
+)
+_EMPTY = (None, "", [], {})
+"""Zero and false count as set, as they do for `interruptible`."""
 
 _OURS = schema(TaskActionSpec)
 _KNOWN = frozenset(_OURS["properties"])
@@ -29,14 +34,16 @@ _decoder = msgspec.json.Decoder(_SpecFields)
 
 def note_unknown_fields(action: TaskAction, data: bytes | msgspec.Raw) -> None:
     """`data` is the JSON from which `action` was decoded."""
-    if unknown := _decoder.decode(data).spec.keys() - _KNOWN:
+    spec = _decoder.decode(data).spec
+    if unknown := [name for name in spec.keys() - _KNOWN if msgspec.json.decode(spec[name]) not in _EMPTY]:
         action.metadata.annotations[ANNOTATION_UNKNOWN_FIELDS] = ",".join(sorted(unknown))
 
 
-def warning_for(action: TaskAction) -> str:
-    """Empty if `note_unknown_fields` found none."""
-    if names := action.metadata.annotations.get(ANNOTATION_UNKNOWN_FIELDS):
-        return f"its TaskAction has {described(names.split(','))}; {REMEDY}"
+def refusal_for(action: TaskAction, ignorable: Collection[str]) -> str:
+    """Empty if `note_unknown_fields` found no others."""
+    noted = action.metadata.annotations.get(ANNOTATION_UNKNOWN_FIELDS, "").split(",")
+    if names := [name for name in noted if name and name not in ignorable]:
+        return f"its TaskAction has {described(names)}; {REMEDY}"
     return ""
 
 
@@ -46,7 +53,7 @@ def unknown_in_schema(action_schema: Mapping[str, Any]) -> list[str]:
 
 
 def described(names: Iterable[str]) -> str:
-    return f"spec fields that Wingbeat does not know, and ignores: {', '.join(names)}"
+    return f"spec fields that Wingbeat does not know: {', '.join(names)}"
 
 
 def _unknown(theirs: Mapping[str, Any], ours: Mapping[str, Any]) -> Iterator[str]:

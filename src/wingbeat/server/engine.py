@@ -37,6 +37,7 @@ def build_engine(
         gather_starts=starts,
         gather_runs=runs,
         gather_queued=10 * starts,
+        ignore_spec_fields=settings.ignore_spec_fields,
     )
     registry = PluginRegistry(plugins, settings.plugins_by_type)
     run_limits = {queue: each.runs for queue, each in settings.run_limits_by_queue.items()}

@@ -397,6 +397,7 @@ class KubernetesFields:
     webhook_port: Port = Field(0, description="Port of the webhook that injects secrets into pods. 0: disabled.")
     archive_logs: bool = Field(True, description="Save each pod's log in the storage.")
     lease: bool = Field(True, description="Use leader election, so that extra replicas stand by.")
+    ignore_spec_fields: Names = Field((), description="Unknown fields of a TaskAction's spec that do not fail a task.")
     pending_pods: int = Field(
         100, ge=0, description="Unscheduled pods per task; its further actions wait without a pod. 0: unlimited."
     )

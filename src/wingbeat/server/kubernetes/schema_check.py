@@ -19,7 +19,7 @@ _NAME = ".".join([*reversed(GROUP.split(".")), VERSION, KIND])
 
 
 async def warn_of_unknown_fields(client: Client) -> None:
-    """A failure stops nothing, because each task with such a field also gets a warning."""
+    """A failure stops nothing, because each task with such a field is refused."""
     try:
         schema = json.loads(await client.request("GET", _SCHEMAS))["components"]["schemas"][_NAME]
     except (ApiError, Unreachable, ValueError, KeyError) as error:
