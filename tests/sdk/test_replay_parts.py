@@ -5,7 +5,10 @@ import pickle
 import random
 import shutil
 import time
+import types
 
+import flyte.errors
+import flyte.storage
 import pytest
 
 from wingbeat.sdk.replay import traces
@@ -47,16 +50,41 @@ async def test_what_a_lost_launch_writes_after_its_successor_has_started_is_igno
     assert await calls(folder) == ["a", "c"]
 
 
-async def test_a_commit_that_fails_is_logged_once_and_repeated_by_the_next(tmp_path, capsys):
-    (tmp_path / "action").touch()
-    journal = Journal(str(folder := tmp_path / "action" / "journal-1"), 0)
-    for name in "ab":
-        journal.append("call", name=name, label="task t")
-        await journal.commit()
-    assert capsys.readouterr().err.count("may repeat work") == 1
-    (tmp_path / "action").unlink()
-    await journal.commit()
-    assert (journal.problem, await calls(folder)) == ("", ["a", "b"])
+@pytest.fixture(params=["folder", "bucket"])
+def outage(request, tmp_path, monkeypatch):
+    """A journal with one call, whose storage refuses the next `outage.writes`."""
+    folder = str(tmp_path) if request.param == "folder" else f"memory://bucket/{tmp_path.name}"
+    outage = types.SimpleNamespace(journal=Journal(f"{folder}/journal-1", 0), writes=0)
+    owner, name = (os, "pwrite") if request.param == "folder" else (flyte.storage, "put_stream")
+    original = getattr(owner, name)
+
+    def write(*args, **kwargs):
+        if outage.writes:
+            outage.writes -= 1
+            raise OSError("on purpose")
+        return original(*args, **kwargs)
+
+    monkeypatch.setattr(owner, name, write)
+    monkeypatch.setattr("wingbeat.sdk.replay.journal.RETRY_SECONDS", 0)
+    outage.journal.append("call", name="a", label="task t")
+    return outage
+
+
+async def test_a_commit_outlasts_a_brief_outage_of_the_storage_and_logs_it_once(outage, capsys):
+    outage.writes = 3
+    await outage.journal.commit()
+    assert (outage.journal.problem, await calls(outage.journal.folder)) == ("", ["a"])
+    assert capsys.readouterr().err.count("waits for the storage") == 1
+
+
+async def test_a_commit_ends_with_a_system_failure_if_the_outage_lasts(outage, monkeypatch):
+    monkeypatch.setattr("wingbeat.sdk.replay.journal.PATIENCE_SECONDS", 0)
+    outage.writes = 1
+    with pytest.raises(flyte.errors.RuntimeSystemError, match="journal-1: on purpose") as raised:
+        await outage.journal.commit()
+    assert raised.value.code == "ReplayUnavailable"
+    await outage.journal.commit()
+    assert await calls(outage.journal.folder) == ["a"]
 
 
 def test_equal_calls_get_the_records_of_their_own_branches_in_any_order():

@@ -272,7 +272,7 @@ async def submit(original: Any, controller: Any, action: Any) -> Any:
         call.set_busy(True)
         if call.earlier:  # The SDK aborts only the children that this process has started.
             action.mark_started()
-        await call.launch.journal.commit()  # with what has led to the cancellation
+        await call.launch.journal.flush()  # with what has led to the cancellation
         raise
 
 

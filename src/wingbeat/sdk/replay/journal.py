@@ -11,6 +11,7 @@ import os
 import re
 import sys
 import threading
+import time
 from collections.abc import AsyncIterator, Coroutine
 from importlib import import_module
 from pathlib import Path
@@ -23,6 +24,8 @@ PARALLEL_READS = 32
 CHUNK = 2**23
 LAZY_SECONDS = 0.5
 """In a bucket, how long an entry waits for others if nothing depends on it yet."""
+PATIENCE_SECONDS, RETRY_SECONDS = 60.0, 1.0
+"""How long a commit waits for the storage, and between its tries."""
 _encode = json.JSONEncoder(separators=(",", ":")).encode
 _SEGMENT = re.compile(r"(\d+)-(\d+)\.jsonl")
 
@@ -71,13 +74,13 @@ class Journal:
     def __init__(self, folder: str, generation: int) -> None:
         self.folder, self._generation = folder, generation
         self.problem = ""
-        """Why the last commit failed."""
+        """Why the last write failed."""
         self.closed = False
         self._terminated = False
         self._file = self._uri(generation, 0).removeprefix("file://") if is_local(folder) else ""
         self._lock, self._writing = threading.Lock(), asyncio.Lock()
         self._lines: list[str] = []
-        self._appended = self._stored = self._segments = 0
+        self._appended = self._stored = self._segments = self._failures = 0
         self._size = 0
         self._scheduled = False
 
@@ -105,7 +108,15 @@ class Journal:
                 self._appended += 1
 
     async def commit(self) -> None:
-        """Store what was appended. A failure is logged, and the next commit tries again."""
+        """Store what was appended, before anything acts on it. It waits for a storage that fails, and then raises the
+        SDK's RuntimeSystemError, after which the server relaunches the task."""
+        count = self._appended
+        await self.flush()
+        if self._stored < count:
+            await asyncio.wrap_future(in_background(self._repeat_flush(count)))
+
+    async def flush(self) -> None:
+        """One try to store what was appended. A failure is logged, and the next write tries again."""
         if self._file:
             self._write_file()
         elif self._stored < self._appended:
@@ -138,6 +149,15 @@ class Journal:
     def _uri(self, generation: int, segment: int) -> str:
         return f"{self.folder}/{generation}-{segment}.jsonl"
 
+    async def _repeat_flush(self, count: int) -> None:
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while self._stored < count:
+            if time.monotonic() >= deadline:
+                message = f"the task cannot go on, because {self.problem}. Make that storage writable"
+                raise import_module("flyte.errors").RuntimeSystemError("ReplayUnavailable", message)
+            await asyncio.sleep(RETRY_SECONDS)
+            await self.flush()
+
     def _write_file(self) -> None:
         with self._lock:
             if not self._lines:
@@ -156,16 +176,17 @@ class Journal:
             except OSError as error:
                 self._failed(error)
                 return
+            self._stored += len(self._lines)
             self._size, self._lines, self.problem = self._size + len(data), [], ""
 
     async def _write_object(self, count: int, delay: float = 0.0) -> None:
-        """Until `count` entries are stored. Callers that wait at the same time share one object."""
+        """Until `count` entries are stored. Callers that wait at the same time share one object, or one failure."""
         if delay:
             await asyncio.sleep(delay)
             count = self._appended
-        self._scheduled = False
+        self._scheduled, failures = False, self._failures
         async with self._writing:
-            if self._stored >= count:
+            if self._stored >= count or self._failures != failures:
                 return None
             lines = self._lines[:]
             try:
@@ -180,6 +201,6 @@ class Journal:
 
     def _failed(self, error: Exception) -> None:
         problem, known = f"its calls cannot be recorded in {self.folder}: {error}", self.problem
-        self.problem = problem
+        self.problem, self._failures = problem, self._failures + 1
         if not known:
-            say(f"a relaunch of this task may repeat work, because {problem}")
+            say(f"this task waits for the storage, because {problem}")

@@ -106,7 +106,7 @@ class Supervision:
         if error is None:
             launch.check_complete()
         elif launch.calls:
-            await launch.journal.commit()  # for the retry
+            await launch.journal.flush()  # for the retry
         if not (message := launch.differences.error):
             return outputs, error
         say(message)

@@ -158,7 +158,7 @@ class Suspension:
 
     def _suspend(self, waits: dict[str, Any]) -> NoReturn:
         launch = self._launch
-        asyncio.run(launch.journal.commit())
+        asyncio.run(launch.journal.flush())
         if launch.journal.problem:
             raise OSError(launch.journal.problem)
         self._store({"waits": {**waits, "calls": launch.calls}})

@@ -173,9 +173,9 @@ class Traces:
     async def end(self, call: Call, info: Any, record: Callable[[], Any]) -> None:
         """`record` is the SDK's own recording."""
         launch, stream = self._launch, self._streams.pop(call.name, None)
+        if stream is None or stream.ran:  # A failure of the journal must not become the trace's outcome.
+            await self._keep(call, info, info.error, stream)
         try:
-            if stream is None or stream.ran:
-                await self._keep(call, info, info.error, stream)
             if stream is None or stream.ran or self._lacks_record(call):
                 await record()
         except Exception as error:  # such as for a result of the wrong type
