@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from tests.storage.conftest import bucket, bucket_storage, s3, scheme  # noqa: F401
 
-from wingbeat.catalog.versions import UNKNOWN, FileVersions
+from wingbeat.catalog.versions import UNKNOWN, FileVersions, is_fixed
 
 from .test_inventory import folder, storage  # noqa: F401
 
@@ -83,3 +83,22 @@ async def test_a_link_is_followed_only_to_what_the_task_can_see(versions, tmp_pa
 async def test_one_location_that_cannot_be_checked_makes_the_version_unknown(versions, tmp_path):
     assert await versions.of("p", [], "now") == ""
     assert await versions.of("p", [str(tmp_path / "shared"), "s3://elsewhere/table"], "now") == UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("parent", "fixed"),
+    [
+        ("raw/shop/production/first/a0/1", False),
+        ("custom/deep/shop/production/first/5x1kq0c7w2m9e4r8t6y3u1i0o/12", False),
+        ("s3://other/shop/production/first/a0/1", False),
+        ("raw/apps/org/shop/production/greeter", False),
+        ("customers", True),
+        ("raw/shop/production/customers", True),
+        ("raw/shop/production/first/a0/1/customers", True),
+        ("s3://other", True),
+        ("s3://other/lake/events/2026/05/01", True),
+    ],
+)
+async def test_a_name_of_32_hexadecimal_digits_is_the_sdks_only_directly_in_raw_data(folder, parent, fixed):
+    path = f"{parent}/{uuid.uuid4().hex}/latest.csv"
+    assert is_fixed(folder, path if "://" in path else folder.join(path)) is fixed

@@ -23,7 +23,7 @@ from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE
 @pytest.fixture
 def stored(plane):
     async def store(content=b"1,2", name="a.csv", project="default"):
-        uri = plane.storage.join("raw", project, "development", uuid.uuid4().hex, name)
+        uri = plane.storage.join("raw", project, "development/first/a0/1", uuid.uuid4().hex, name)
         await plane.storage.put(uri, content)
         return uri
 

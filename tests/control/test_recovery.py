@@ -99,7 +99,9 @@ async def test_what_failed_or_never_ran_or_lost_its_outputs_or_is_forced_runs(pl
 
 
 async def returns_file(plane, uri: str) -> str:
-    await plane.storage.put(file := plane.storage.join("raw", uuid.uuid4().hex, "file"), b"data")
+    await plane.storage.put(
+        file := plane.storage.join("raw/default/development/first/a0/1", uuid.uuid4().hex, "file"), b"data"
+    )
     outputs = Outputs(literals=[{"name": "o0", "value": {"scalar": {"blob": {"uri": file}}}}])
     await plane.storage.put(uri, outputs.SerializeToString())
     return file

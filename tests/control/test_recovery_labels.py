@@ -21,6 +21,8 @@ from wingbeat.resources import Reason
 from wingbeat.resources.event_data import IncompleteOutputs
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE
 
+RAW_DATA = "raw/default/development/first/a0/1"
+
 
 def labelled(source="first", **more):
     labels = {"recover-from": source, **more} if source is not None else more
@@ -187,8 +189,8 @@ async def test_a_file_that_was_stored_again_counts_by_name_and_content(
     plane, monkeypatch, name, content, limit, reused
 ):
     monkeypatch.setattr("wingbeat.control.recovery.input_digests.CONTENT_BYTES", limit)
-    await plane.storage.put(old := plane.storage.join("raw", "1" * 32, "a.csv"), b"1,2")
-    await plane.storage.put(new := plane.storage.join("raw", "2" * 32, name), content)
+    await plane.storage.put(old := plane.storage.join(RAW_DATA, "1" * 32, "a.csv"), b"1,2")
+    await plane.storage.put(new := plane.storage.join(RAW_DATA, "2" * 32, name), content)
     await plane.create("first")
     await computed(plane, "old", {"scalar": {"blob": {"uri": old}}})
     await plane.create("second", run_spec=labelled())
@@ -197,9 +199,9 @@ async def test_a_file_that_was_stored_again_counts_by_name_and_content(
     assert await runs(plane, "second", "new") != reused
 
 
-@pytest.mark.parametrize("folder", ["tables", "1" * 32], ids=["fixed path", "stored folder"])
+@pytest.mark.parametrize("folder", ["raw/tables", f"{RAW_DATA}/{'1' * 32}"], ids=["fixed path", "stored folder"])
 async def test_equal_files_in_folders_that_the_user_has_named_are_other_inputs(plane, folder):
-    old, new = (plane.storage.join("raw", folder, day, "part.csv") for day in ("day=1", "day=2"))
+    old, new = (plane.storage.join(folder, day, "part.csv") for day in ("day=1", "day=2"))
     for uri in (old, new):
         await plane.storage.put(uri, b"1,2")
     await plane.create("first")

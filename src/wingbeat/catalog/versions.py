@@ -27,6 +27,10 @@ IsVisible = Callable[[str, str], bool]
 """Whether the tasks of a project see the server's own file at an absolute path."""
 
 RANDOM_NAME = re.compile(r"[0-9a-f]{32}")
+_OF_ATTEMPT = r".+(?:/[^/]+){2}/(?:a0|[0-9a-z]{20,})/\d+"
+"""`<prefix>/<project>/<domain>/<run>/<action>/<attempt>`, with a name that the SDK gives to actions."""
+_OF_APP = r"raw/apps(?:/[^/]+){4}"
+_CHOSEN_BY_SDK = re.compile(rf"(?:{_OF_ATTEMPT}|{_OF_APP})/{RANDOM_NAME.pattern}(?:/|$)")
 UNKNOWN = "unknown"
 """The version of data that the server cannot check."""
 MAX_FILES = 50_000
@@ -41,11 +45,18 @@ def nothing_visible(project: str, path: str) -> bool:
 
 
 def is_fixed(storage: Storage, uri: str) -> bool:
-    """Whether the user chose the path. Other programs also use random names, but not for the server's storage."""
+    """Whether the user chose the path."""
     relative = storage.relative(uri)
     if relative is None:
-        return _local_path(uri) is not None or not _has_random_name(uri)
-    return relative.partition("/")[0] not in layout.UPLOADED and not _has_random_name(relative)
+        return _local_path(uri) is not None or after_sdk_folder(uri) is None
+    return relative.partition("/")[0] not in layout.UPLOADED and after_sdk_folder(relative) is None
+
+
+def after_sdk_folder(path: str) -> str | None:
+    """What follows the random name that the SDK has drawn in the raw data of an attempt or app. None for any other
+    path: users also name their folders by UUIDs and digests."""
+    drawn = _CHOSEN_BY_SDK.match(path)
+    return path[drawn.end() :] if drawn else None
 
 
 def changed_data(side: str, uris: Sequence[str], recorded: str, current: str) -> str:
@@ -122,10 +133,6 @@ class FileVersions:
 def _local_path(uri: str) -> str | None:
     path = uri.removeprefix("file://")
     return path if path.startswith("/") else None
-
-
-def _has_random_name(path: str) -> bool:
-    return any(map(RANDOM_NAME.fullmatch, path.split("/")))
 
 
 def _digest(value: object) -> str:

@@ -20,7 +20,7 @@ from flyteidl2.task.common_pb2 import Inputs
 
 from wingbeat.catalog.locations import Location, in_literals
 from wingbeat.catalog.operations import Operations
-from wingbeat.catalog.versions import RANDOM_NAME
+from wingbeat.catalog.versions import RANDOM_NAME, after_sdk_folder
 from wingbeat.control.data.blobs import read_inputs
 from wingbeat.control.rpc.errors import ControlError
 from wingbeat.sdk.replay.contract import without_random_part
@@ -162,9 +162,11 @@ def has_pickle(inputs: Any) -> bool:
 def _own_name(path: str) -> str | None:
     """What follows the random part of a path in the storage. None if it has no such part."""
     parts = path.rstrip("/").split("/")
+    if parts[0] not in layout.UPLOADED:
+        name = after_sdk_folder(path.rstrip("/"))
+        return None if name is None else without_random_part(name)
     for index, part in enumerate(parts):
-        is_upload = parts[0] in layout.UPLOADED and index == 4 and layout.CONTENT_FOLDER.fullmatch(part)
-        if is_upload or RANDOM_NAME.fullmatch(part):
+        if (index == 4 and layout.CONTENT_FOLDER.fullmatch(part)) or RANDOM_NAME.fullmatch(part):
             return without_random_part("/".join(parts[index + 1 :]))
     return None
 
