@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TypeVar
@@ -32,15 +32,16 @@ class Bundle:
     """The `.py` files, by path."""
     data: Mapping[str, str] = field(default_factory=dict)
     """The digests of all other files."""
-    texts: Mapping[str, str] = field(default_factory=dict, compare=False)
-    """The contents of the small ones, which may name code."""
+    texts: Mapping[str, str | None] = field(default_factory=dict, compare=False)
+    """The contents of the text files, which may name code. None for one that is too large to search."""
 
 
 class Program:
     """The Python files of one bundle. It shares the scans of unchanged statements with the other, through `scans`."""
 
     def __init__(self, bundle: Bundle, parser: Parser, scans: dict[Syntax, Scan]) -> None:
-        self._texts = [text for path, text in bundle.texts.items() if not path.endswith(_PROSE)]
+        texts = [text for path, text in bundle.texts.items() if not path.endswith(_PROSE)]
+        self._texts, self._has_unsearched_text = [text for text in texts if text], None in texts
         self.modules = Modules(bundle.sources, parser)
         self.declarations = Declarations(self.modules)
         self.tasks = self.declarations.tasks
@@ -151,22 +152,25 @@ class Program:
     @cached_property
     def query_variables(self) -> set[str]:
         """The names that any string or data file marks as in `x > @LIMIT`."""
+        if self._has_unsearched_text:
+            return {name for each in self.statements if each not in self.tasks for name in each.names}
         return set(re.findall(r"@(\w+)", "\n".join([*self._strings, *self._texts])))
 
     def scripts_reach_tasks(self) -> bool:
         """Whether another program may run a task's function: a script imports its module, or a text names that."""
-        if self.importers_of(self.task_modules) - self.task_modules:
+        if self._has_unsearched_text or self.importers_of(self.task_modules) - self.task_modules:
             return True
         names = {each.place[-1] for each in self.task_modules if each.place}
-        words = {"".join(each) for each in _IMPORTED.findall("\n".join([*self._strings, *self._texts]))}
+        words = {"".join(each) for each in _IMPORTED.findall("\n".join([*self._strings, self._text_with(names)]))}
         if "-m" in self._strings:  # Its argument may be computed.
             return True
         return any(names.intersection(split_word(word)) for word in words | {s for s in self._strings if ":" in s})
 
     def named_code(self) -> Iterator[Statement]:
         """What the strings and data files name, so that a library could load it."""
-        text = "\n".join(self._texts)
-        scripts = {"".join(each) + "." for each in _IMPORTED.findall(text)}
+        text = self._text_with(self.modules.named)
+        whole = self.modules.named if self._has_unsearched_text else map("".join, _IMPORTED.findall(text))
+        scripts = {f"{each}." for each in whole}
         with_tasks = _closure(self.task_modules, self.imported)
         loose = set(self.modules.all) - with_tasks
         starters = {s.module for m in loose for s in m.statements if self._mentions_task(s)}
@@ -181,6 +185,10 @@ class Program:
                 if module not in starters and (module in loose or not word.isidentifier()):
                     statements += [each for each in module.statements if not each.is_import]
             yield from (each for each in statements if each not in self.tasks and each not in self.entry_points)
+
+    def _text_with(self, names: Collection[str]) -> str:
+        """The data files that have one of these names anywhere. Most tables have none, and need no slow search."""
+        return "\n".join(text for text in self._texts if any(name in text for name in names))
 
     def _mentions_task(self, statement: Statement) -> bool:
         return any(each in self.tasks for _, found in self.mentions[statement] for each, _ in found.values)

@@ -26,9 +26,8 @@ from wingbeat.control.recovery.edits.verdicts import PICKLE_CHANGED, Edits, Verd
 
 OUT_OF_MEMORY = 12
 """An exit status."""
-TEXT_BYTES = 256 << 10
-"""Of a data file that is searched for the names of code."""
 _CHUNK = 1 << 20
+_UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 class Limits(NamedTuple):
@@ -98,7 +97,8 @@ def _read(stored: Any, pickled: bool, limits: Limits) -> Bundle:
 
 def _unpack(archive: tarfile.TarFile, limits: Limits) -> Bundle:
     """Past the limit on source, all Python files count as data."""
-    sources, data, texts = {}, {}, {}
+    sources, data = {}, {}
+    texts: dict[str, str | None] = {}
     source_room = text_room = limits.source
     for member in archive:
         if member.offset + member.size > limits.unpacked:
@@ -112,10 +112,14 @@ def _unpack(archive: tarfile.TarFile, limits: Limits) -> Bundle:
             else:
                 data[name] = _sha256(file)
         elif file:
-            content = file.read() if member.size <= min(TEXT_BYTES, text_room) else b""
+            content = file.read(_CHUNK)
+            if _is_text(content) and member.size > text_room:
+                texts[name] = None
+            elif _is_text(content):
+                content += file.read()
+                texts[name] = content.decode("utf-16" if content.startswith(_UTF_16) else "utf-8", errors="replace")
+                text_room -= member.size
             data[name] = f"{_sha256(file, content)} {member.mode & 0o100}"
-            texts[name] = _text_of(content)
-            text_room -= len(texts[name])
         elif not member.isdir():
             data[name] = f"{LINK} {member.linkname}"
     if source_room < 0:
@@ -123,10 +127,8 @@ def _unpack(archive: tarfile.TarFile, limits: Limits) -> Bundle:
     return Bundle(sources, data, texts)
 
 
-def _text_of(content: bytes) -> str:
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return content.decode("utf-16", errors="replace")
-    return "" if b"\0" in content else content.decode(errors="replace")
+def _is_text(beginning: bytes) -> bool:
+    return beginning.startswith(_UTF_16) or b"\0" not in beginning
 
 
 def _sha256(file: IO[bytes], beginning: bytes = b"") -> str:
