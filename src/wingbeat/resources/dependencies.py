@@ -33,7 +33,8 @@ class Dependencies(msgspec.Struct, frozen=True):
     packages: tuple[tuple[str, str], ...] = ()
     """The name and the `Distribution.state` of those that it imported, or of all if it started a process."""
     modules: tuple[tuple[str, str], ...] = ()
-    """The path and the digest of each imported file that is in no distribution, and is neither Python's nor bundled."""
+    """The path and the digest of each imported file that is in no distribution, and is neither Python's nor bundled.
+    If it started a process, also of those that the process could have imported."""
     missing: tuple[str, ...] = ()
     """The modules that it looked for in vain."""
     in_worker: bool = False

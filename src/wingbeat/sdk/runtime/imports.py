@@ -7,6 +7,7 @@ import contextlib
 import contextvars
 import functools
 import importlib.machinery
+import itertools
 import os
 import re
 import sys
@@ -30,6 +31,7 @@ from .distributions import (
     scan,
     stamp,
 )
+from .importable import is_bundled, modules_below, search_folders
 from .local_outputs import own_folders
 
 TASK = ""
@@ -77,8 +79,10 @@ class Imports:
         """The top-level modules that were loaded from anywhere else, other than the standard library."""
         self._files: dict[str, tuple[int, ...]] = {}
         """The files of those modules, with their stamps when they were read."""
+        self._importable: dict[str, tuple[int, ...]] | None = None
+        """The outside modules that a subprocess could import, with their stamps. None until one has started."""
         self._digests: dict[str, str] = {}
-        self._pid = self._reaped = 0
+        self._pid = self._reaped = self._started = 0
         self.work = ""
         """The working directory when the task's code began."""
         self._folders: tuple[str, ...] = ()
@@ -187,7 +191,7 @@ class Imports:
     def start(self) -> None:
         """The task's code is about to run. Only the first call in a process has an effect."""
         if self._pid != os.getpid():
-            self._pid = os.getpid()
+            self._pid, self._started = os.getpid(), time.time_ns()
             self._reaped = reaped_work()
             self.work = str(Path.cwd())
             self._folders = tuple(f"{each}/" for each in (self.work, *own_folders()) if each != "/")
@@ -235,7 +239,7 @@ class Imports:
 
     def is_stale(self) -> bool:
         """Whether a new process might import something else than this one has."""
-        stamps = self._sites | {path: self._files[path] for path in self.outside_files()}
+        stamps = self._sites | (self._importable or {}) | {path: self._files[path] for path in self.outside_files()}
         return any(stamp(path) != before for path, before in stamps.items())
 
     def has_started_process(self) -> bool:
@@ -245,7 +249,7 @@ class Imports:
         return reaped_work() != self._reaped
 
     def imported(self, *, everything: bool) -> Imported:
-        """With `everything`, each installed distribution counts."""
+        """With `everything`, each installed distribution counts, and each outside module that could be imported."""
         key = self._changes, everything
         if self._last is None or self._last[0] != key:
             self._last = key, self._collect(everything)
@@ -263,10 +267,23 @@ class Imports:
             used += self._owners.get(module, ())
             if module not in self._owners:
                 files += self._installed[module]
+        if everything:
+            files += self._importable_files().keys() - files
         modules = {path: self._digest(path) for path in files} if len(files) <= MAX_FILES else {min(files): UNKNOWN}
         misses = (name for module in reached for name in tuple(self._misses.get(module, ())))
         missing = {name for name in misses if name not in sys.modules}
         return Imported({each.name: each.state for each in used}, modules, missing)
+
+    def _importable_files(self) -> dict[str, tuple[int, ...]]:
+        if self._importable is None:
+            own = (*self._folders, WINGBEAT_FOLDER)
+            folders = search_folders(each.project for each in self.distributions.values() if each.project)
+            found = (
+                path for each in dict.fromkeys(folders) if not each.startswith(own) for path in modules_below(each)
+            )
+            outside = (path for path in found if not path.startswith(own) and not is_bundled(path, self.work))
+            self._importable = {path: stamp(path) for path in itertools.islice(outside, MAX_FILES + 1)}
+        return self._importable
 
     def _reached(self) -> set[str]:
         """The task's code, and the modules that it has imported directly or through others."""
@@ -285,7 +302,8 @@ class Imports:
         if path not in self._digests:
             before = stamp(path)
             content = digest(read_or_empty(path)) if before[2:3] <= (MAX_FILE_BYTES,) else UNKNOWN
-            is_same = stamp(path) == self._files[path] if path in self._files else before[0] < self._created
+            first_use = self._started if path in (self._importable or ()) else self._created
+            is_same = stamp(path) == self._files[path] if path in self._files else before[0] < first_use
             self._digests[path] = content if is_same else UNKNOWN
         return self._digests[path]
 
