@@ -12,6 +12,7 @@ import pytest
 from wingbeat.plugins.pod.replay import HOOKS
 from wingbeat.sdk.bundle import library
 from wingbeat.sdk.filesystem.trees import files_below
+from wingbeat.sdk.runtime import folder_uploads
 
 LINK = "/sub/test is a symbolic link to a folder"
 BROKEN = "/sub/test is a broken symbolic link"
@@ -83,3 +84,18 @@ def test_no_other_entry_is_left_out(tmp_path, monkeypatch, create, problem):
     create(Path("entry"))
     with pytest.raises(ValueError, match=f"{tmp_path}/entry {problem}"):
         list(files_below(str(tmp_path), upload=True))
+
+
+async def test_a_missing_folder_is_refused_and_a_file_is_not_uploaded_as_an_empty_folder(tmp_path):
+    recursions = []
+
+    async def original(from_path, to_path, recursive):
+        recursions.append(recursive)
+
+    put = folder_uploads._checked(original)
+    with pytest.raises(FileNotFoundError, match="rows"):
+        await put(tmp_path / "rows", "s3://bucket/rows", recursive=True)
+    (tmp_path / "rows").touch()
+    await put(tmp_path / "rows", "s3://bucket/rows", recursive=True)
+    await put(tmp_path, "s3://bucket/all", recursive=True)
+    assert recursions == [False, True]
