@@ -131,6 +131,7 @@ def slurm_template(image=DEFAULT, **container):
 def test_options_for_pyxis_are_named_as_ignored():
     template = slurm_template("alpine:3", workdir="/w", args=["--container-writable"])
     assert json.loads(template.config[apptainer.OPTIONS]) == ["--pwd=/w"]
+    flyte_plugin.refuse_unapplied(template)
     assert flyte_plugin.ignored_warning(template).endswith("not in Pyxis: ['--container-writable']")
 
 
@@ -142,6 +143,23 @@ def test_without_apptainer_a_container_image_is_refused_and_a_task_without_one_i
         flyte_plugin.refuse_container_image(template)
 
 
-def test_a_job_in_an_environment_still_ignores_mounts():
-    warning = flyte_plugin.ignored_warning(slurm_template(mounts=["/a:/b", "/c:/c"]))
-    assert warning.endswith("not in a container: ['the mount /a:/b']")
+@pytest.mark.parametrize(
+    ("image", "container", "named"),
+    [
+        (DEFAULT, {"mounts": ["/a:/b", "/c:/c"]}, "['the mount /a:/b']"),
+        (DEFAULT, {"workdir": "/w"}, "container_workdir"),
+        (DEFAULT, {"args": ["--bind", "/a:/b"], "runtime": "apptainer"}, "/a:/b"),
+        ("alpine:3", {"args": ["--container-mounts=/a:/b"]}, "/a:/b"),
+        ("alpine:3", {"srun_args": ["--container-workdir=/w"]}, "/w"),
+    ],
+)
+def test_a_container_setting_that_the_job_would_lack_is_refused(image, container, named):
+    with pytest.raises(PermanentPluginError, match="images: apptainer") as refused:
+        flyte_plugin.refuse_unapplied(slurm_template(image, **container))
+    assert named in refused.value.message
+
+
+def test_a_job_without_a_container_may_have_flags_and_mounts_at_their_own_path():
+    template = slurm_template(mounts=["/c:/c:ro", "/d"], args=["--nv"], srun_args=["--cpu-bind=none"])
+    flyte_plugin.refuse_unapplied(template)
+    assert flyte_plugin.ignored_warning(template).endswith("not in a container: ['--nv']")

@@ -11,7 +11,7 @@ from wingbeat.cli.config import config
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.server.local.slurm import site_of
 from wingbeat.settings.model import load_settings
-from wingbeat.slurm.flyte_plugin import config_of, ignored_warning
+from wingbeat.slurm.flyte_plugin import config_of, ignored_warning, refuse_unapplied
 from wingbeat.slurm.site import Demand
 
 BOTH = "--account=lab --time=4:00:00"
@@ -85,20 +85,18 @@ def test_a_default_of_the_users_sbatch_is_named(show, name, advice):
 
 
 @pytest.mark.parametrize(
-    ("line", "flags", "warned"),
-    [
-        ("#!/bin/bash", "", False),
-        ("#! /bin/sh -eu", "eu", False),
-        ("#!/usr/bin/env -S bash --login -x", "lx", False),
-        ("#!/bin/tcsh -e", "", True),
-        ("#!/usr/bin/env python3", "", True),
-        ("# bash -e", "", False),
-    ],
+    ("line", "flags"),
+    [("#!/bin/bash", ""), ("#! /bin/sh -eu", "eu"), ("#!/usr/bin/env -S bash --login -x", "lx"), ("# bash -e", "")],
 )
-def test_the_first_line_of_a_script_applies_or_is_reported(line, flags, warned):
-    template = TaskTemplate(type="slurm_script")
-    template.custom.update({"script": f"{line}\r\ntrue"})
-    assert (line in ignored_warning(template), config_of(template).shell_flags) == (warned, flags)
+def test_the_options_in_the_first_line_of_a_script_apply(line, flags):
+    refuse_unapplied(template := script_task(f"{line}\r\ntrue"))
+    assert config_of(template).shell_flags == flags
+
+
+@pytest.mark.parametrize("line", ["#!/bin/tcsh -e", "#!/usr/bin/env python3"])
+def test_a_script_for_another_interpreter_is_refused(line):
+    with pytest.raises(PermanentPluginError, match=f"{line}.*runs in Bash"):
+        refuse_unapplied(script_task(f"{line}\r\ntrue"))
 
 
 def test_flags_and_environment_variables(show):

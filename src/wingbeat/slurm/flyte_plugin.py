@@ -32,6 +32,8 @@ MAX_SCRIPT_BYTES = 120_000
 _MOST_WARNINGS = 10
 _SCRIPT_VARIABLE = "_WINGBEAT_SCRIPT"
 _BASH = re.compile(r"#!\s*\S*/(?:env\s+(?:-S\s*)?)?(?:ba)?sh(?:\s+(.*))?")
+_FLAG = re.compile("--[a-z-]+")
+"""An option without a value, which names no path and no variable."""
 _EXPORT_FUNCTIONS = 'for name in $(compgen -A function); do export -f -- "$name" || true; done'
 
 
@@ -96,13 +98,16 @@ class Config(msgspec.Struct):
             *(container.args if container.runtime == "apptainer" else []),
         ]
 
-    def ignored(self) -> list[str]:
-        """What only a container would honour. A mount at its own path needs none."""
+    def unapplied(self, *, in_apptainer: bool) -> list[str]:
+        """The container's settings that have no effect. A mount at its own path needs no container."""
         container = self.container
+        if in_apptainer:
+            return [*(container.args if container.runtime != "apptainer" else []), *self.pyxis_options]
         moved = [mount for mount in container.mounts if len(set(mount.split(":")[:2])) > 1]
         return [
-            *(f"container_{name}" for name in ("image", "args", "workdir") if getattr(container, name)),
+            *(["container_workdir"] if container.workdir else []),
             *(f"the mount {mount}" for mount in moved),
+            *container.args,
             *self.pyxis_options,
         ]
 
@@ -150,18 +155,37 @@ def refuse_container_image(template: TaskTemplate) -> None:
         raise PermanentPluginError("ImageRefused", f"the container_image of task {template.id.name}: {rule.message}")
 
 
+def refuse_unapplied(template: TaskTemplate) -> None:
+    """After `with_apptainer`. Raises PermanentPluginError if the job would get other files, other variables or another
+    interpreter than the task asks for."""
+    if (config := config_of(template)) is None:
+        return
+    if not all(map(_FLAG.fullmatch, unapplied := config.unapplied(in_apptainer=OPTIONS in template.config))):
+        raise _invalid(
+            template,
+            f"its job would run without {unapplied}. Container settings need a function task with a prebuilt image "
+            'and a server with `images: apptainer`, and container_args also container_runtime="apptainer". Otherwise '
+            "remove them, and use the host's paths",
+        )
+    if config.shebang and not _BASH.fullmatch(config.shebang):
+        raise _invalid(
+            template,
+            f"its script begins with {config.shebang[:100]!r}, but runs in Bash; write #!/bin/bash, and start the "
+            "other interpreter from there",
+        )
+
+
 def ignored_warning(template: Any) -> str:
     """Names the container settings and script lines that have no effect, if any. Raises PermanentPluginError."""
     if (config := config_of(template)) is None:
         return ""
+    ignored = config.unapplied(in_apptainer=OPTIONS in template.config)
     if OPTIONS in template.config:
-        for_pyxis = config.container.args if config.container.runtime != "apptainer" else []
-        why, ignored = "in Apptainer and not in Pyxis", [*for_pyxis, *config.pyxis_options]
+        why = "in Apptainer and not in Pyxis"
     else:
-        why, ignored = "in the image's environment and not in a container", config.ignored()
+        why = "in the image's environment and not in a container"
+        ignored += ["container_image"] if config.container.image else []
     warnings = [f"ignored, because the job runs {why}: {ignored}"] if ignored else []
-    if config.shebang and not _BASH.fullmatch(config.shebang):
-        warnings.append(f"ignoring {config.shebang[:100]!r}: the script runs in Bash, as with Flyte's connector")
     sbatch.parse_script(config.text, warnings.append)
     return ". ".join(warnings[:_MOST_WARNINGS])
 

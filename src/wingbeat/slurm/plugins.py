@@ -29,6 +29,7 @@ from wingbeat.slurm.flyte_plugin import (
     config_of,
     ignored_warning,
     refuse_container_image,
+    refuse_unapplied,
     script_launch,
     text_of,
     with_apptainer,
@@ -95,6 +96,8 @@ class OnSlurm(PluginWrapper):
         if self._refuse_images and not self._apptainer and context.state is None:
             refuse_container_image(context.template)
         context = with_apptainer(context) if self._apptainer else context
+        if context.state is None:
+            refuse_unapplied(context.template)
         transition = _explain_size(context, await super().handle(with_command(context)))
         before, reasons = context.state or {}, transition.reasons
         if context.state is None:
