@@ -63,18 +63,18 @@ def test_a_job_that_ends_while_the_data_folder_is_full_keeps_its_result(cluster)
         assert (done["phase"], len(lines(server, "gate.starts"))) == ("SUCCEEDED", 1), done["root"]
 
 
-def test_a_restore_warns_of_jobs_which_the_restored_server_neither_adopts_nor_cancels(server, cluster):
+def test_a_restored_server_starts_only_once_the_jobs_of_the_original_have_ended(server, cluster):
     run = server.start("jobs", "waits", "--gate", f"{server.project}/gate")
     old = started(server, "gate")
     server.wingbeat("backup", "backup.tar.gz")
     server.stop()
     cluster.shell(f"mv {server.data_dir} {server.data_dir}.old")
-    assert "scancel" in server.wingbeat("restore", "backup.tar.gz").err
-    server.up()
-    new = started(server, "gate", 2)
-    assert {job["id"] for job in cluster.jobs("R")} == {old, new}
+    server.wingbeat("restore", "backup.tar.gz")
+    assert f"scancel {old}" in server.wingbeat("up", "--detach", check=False).flat
     cluster.shell(f"scancel {old}")
-    until(lambda: [job["id"] for job in cluster.jobs()] == [new], 60, cluster.jobs, interval=0.5)
+    until(lambda: not cluster.jobs(), 60, cluster.jobs, interval=0.5)
+    server.up()
+    assert started(server, "gate", 2) != old
     cluster.write(f"{server.project}/gate", "")
     done = server.finish(run)
     assert (done["phase"], done["root"]["attempts"]) == ("SUCCEEDED", 1), events(done)

@@ -15,7 +15,7 @@ from wingbeat.cli.terminal import echo
 from wingbeat.sdk.text.words import size_text
 
 _OLD_JOBS = (
-    "the restored server neither adopts nor cancels Slurm jobs of the original, and submits their tasks again. "
+    "in another slurm_folder, the restored server cannot see the original's jobs, and submits their tasks again. "
     "Before you start it, find them with `squeue --me` and end them with `scancel`."
 )
 
@@ -74,7 +74,7 @@ def restore(
         echo(f"The storage is in {storage}. Files that were still there are unchanged.")
     elif not manifest.has_storage and not without_storage:
         echo(f"Keep {manifest.storage}: the data is there, not in the backup. Only one server may use it.", err=True)
-    if manifest.slurm or _uses_slurm(values):
+    if storage_folder and (manifest.slurm or _uses_slurm(values)):
         echo(f"Warning: {_OLD_JOBS}", err=True)
     warn_of_keys(file, "It holds the server's keys, as does an old data folder: move both off this machine first.")
     echo("Unfinished runs, triggers and apps resume when the server starts.")

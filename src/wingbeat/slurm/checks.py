@@ -15,7 +15,7 @@ from wingbeat.sdk.filesystem.removal import remove_tree
 from wingbeat.slurm import options as sbatch
 from wingbeat.slurm.commands import Commands
 from wingbeat.slurm.errors import AtLimit, Deferred, Invalid, Refused, SlurmError
-from wingbeat.slurm.files import JobFiles
+from wingbeat.slurm.files import JobFiles, mark_of
 from wingbeat.slurm.jobs import ENDED_STATES
 from wingbeat.slurm.node import probe
 from wingbeat.slurm.site import ANY_GPU, Demand, Partition, Site
@@ -56,6 +56,24 @@ async def check_site(site: Site) -> tuple[dict[str, Partition], list[str]]:
                 raise WrongSetting(message) from None
             warnings.append(message)
     return partitions, warnings
+
+
+async def refuse_earlier_jobs(files: JobFiles) -> None:
+    """For a server that has never started, such as a restored one: it would submit the tasks of these jobs again.
+    Raises WrongSetting and OSError."""
+    if not (marks := await asyncio.to_thread(files.other_marks)):
+        return
+    earlier = f"another server has used the slurm_folder {files.folder.parents[1]}"
+    try:
+        rows = await Commands(CHECK_TIMEOUT).jobs()
+    except SlurmError as error:
+        raise WrongSetting(f"{earlier}, and Slurm cannot list its jobs: {error}. Start again when it can") from None
+    unfinished = (row for row in rows if mark_of(row.name) in marks and row.state not in ENDED_STATES)
+    if ids := dict.fromkeys(row.id.partition("_")[0] for row in unfinished):
+        raise WrongSetting(
+            f"{earlier}, and its jobs have not ended, so their tasks could run twice at once. If it is not the server "
+            f"that this one replaces, choose another slurm_folder. Otherwise end them: scancel {' '.join(ids)}"
+        )
 
 
 async def run_probe(site: Site, request: probe.Request, demand: Demand, timeout: float) -> probe.Report:

@@ -70,7 +70,11 @@ class JobFiles:
         return f"{label}-wb{self.mark}{secrets.token_hex(4)}"
 
     def is_ours(self, name: str) -> bool:
-        return name[:-8].endswith(f"-wb{self.mark}")
+        return mark_of(name) == self.mark
+
+    def other_marks(self) -> set[str]:
+        """Those of other servers that have used the shared folder."""
+        return {entry.name for entry in self.folder.parent.iterdir()} - {self.mark}
 
     def submission(self, job: BatchJob, name: str, count: int, role: str = "run") -> tuple[tuple[str, ...], str]:
         """The options and the script of `count` equal jobs. Other users can read both."""
@@ -144,6 +148,12 @@ class JobFiles:
             job, _, kind = file.rpartition(".")
             if f".{kind}" in (protocol.OUTPUT, protocol.RESULT, protocol.WORK) and job not in keep:
                 remove_tree(self.folder / file)
+
+
+def mark_of(name: str) -> str:
+    """The server's mark in a name from `JobFiles.new_name`."""
+    _, found, mark = name[:-8].rpartition("-wb")
+    return mark if found else ""
 
 
 def _login(setup: str) -> list[str]:

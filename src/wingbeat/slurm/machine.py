@@ -21,6 +21,7 @@ from wingbeat.machine.protocol import BatchJob, impossible
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget, Capacity, Queue
 from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.checks import refuse_earlier_jobs
 from wingbeat.slurm.commands import Commands
 from wingbeat.slurm.environment import launch_request
 from wingbeat.slurm.events import Killed, On, Withdrawn
@@ -87,6 +88,11 @@ class SlurmMachine:
 
     def relay_to(self, find: FindService) -> None:
         self._listener.find_service = find
+
+    async def check_first_start(self) -> None:
+        """Call it before `start`, which records the port. Raises WrongSetting."""
+        if not self._records.identity.port:
+            await refuse_earlier_jobs(self._files)
 
     async def start(self) -> None:
         await self._table.load()

@@ -197,7 +197,10 @@ class SlurmBackend:
         for warning in (*site.warnings, *warnings):
             log.warning(warning)
         try:
+            await self.machine.check_first_start()
             await self.machine.start()
+        except WrongSetting as error:
+            raise SettingsError(str(error)) from None
         except OSError as error:
             raise SettingsError(
                 f"cannot serve jobs (slurm_port {site.port}, slurm_folder {site.folder}): {error}"
