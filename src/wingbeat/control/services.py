@@ -48,7 +48,7 @@ from wingbeat.control.notifications.notifier import MailServer, Notifier
 from wingbeat.control.notifications.outgoing import Refusal
 from wingbeat.control.recovery.present import KnownImages
 from wingbeat.control.recovery.recovery import Recovery
-from wingbeat.control.recovery.secret_versions import SecretVersions
+from wingbeat.control.recovery.secret_versions import ReadSecret, SecretVersions
 from wingbeat.control.rpc.cluster import ClusterApi
 from wingbeat.control.rpc.codec import mount
 from wingbeat.control.rpc.errors import ErrorInterceptor
@@ -105,9 +105,10 @@ class ControlPlane:
         task_variables: Mapping[str, str] | None = None,
         webhook_refusal: Refusal | None = None,
         find_secret: FindSecret | None = None,
+        read_from_cluster: ReadSecret | None = None,
     ) -> None:
         """`task_variables` are those that the server's settings give to every task. `find_secret` is needed where
-        tasks do not get their secrets from the database."""
+        tasks do not get their secrets from the database, and `read_from_cluster` where they run in pods."""
         user = settings.user or process_user()
         self.settings = settings
         self.images = images = images or NoImages()
@@ -140,7 +141,13 @@ class ControlPlane:
         known = images if isinstance(images, KnownImages) else None
         files = FileVersions(storage, known.is_visible) if known else FileVersions(storage)
         self.inventories = Inventories(storage, partial(stored_outputs, db, settings.org), files)
-        versions = SecretVersions(db, reader.current, self.vault.derive("versions of secrets"), task_variables)
+        versions = SecretVersions(
+            db,
+            read_from_cluster or self.vault.current,
+            self.vault.derive("versions of secrets"),
+            task_variables,
+            on_cluster=read_from_cluster is not None,
+        )
         recovery = Recovery(
             records,
             storage,

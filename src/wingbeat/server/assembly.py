@@ -24,6 +24,7 @@ from wingbeat.control.masking.runs import FindSecret
 from wingbeat.control.notifications.outgoing import Refusal
 from wingbeat.control.pruning.neighbours import Tenure
 from wingbeat.control.pruning.retention import RunLogs
+from wingbeat.control.recovery.secret_versions import ReadSecret
 from wingbeat.control.rpc.codec import intercept
 from wingbeat.control.rpc.errors import NotNow
 from wingbeat.control.tenancy.organizations import accept_any_organization
@@ -88,6 +89,7 @@ class ControlOptions(TypedDict, total=False):
     task_variables: Mapping[str, str]
     webhook_refusal: Refusal | None
     find_secret: FindSecret
+    read_from_cluster: ReadSecret
 
 
 class EngineOptions(TypedDict, total=False):

@@ -94,6 +94,11 @@ rules:
     verbs: ["list", "patch", "delete"]
   {{- end }}
   {{- if $serve }}
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    verbs: ["get"]
+  {{- end }}
+  {{- if $serve }}
   - apiGroups: ["metrics.k8s.io"]
     resources: ["pods"]
     verbs: ["list"]

@@ -290,10 +290,9 @@ class Recovery:
         if not record.parent:
             self.masks.forget(record.id.run_id)
         if action.spec.task_type == "actor" and (
-            declared := parse_template(action.spec.task_template).security_context.secrets
+            versions := await self._secrets.of_worker(action.id.run_id, parse_template(action.spec.task_template))
         ):
-            secrets = [(each.group, each.key) for each in declared]
-            annotations[ANNOTATION_SECRET_VERSIONS] = await self._secrets.of_worker(action.id.run_id, secrets)
+            annotations[ANNOTATION_SECRET_VERSIONS] = versions
         if taken.order.text:
             annotations[ANNOTATION_RECOVER_AFTER] = taken.order.text
             annotations[ANNOTATION_RECOVER_DOUBT] = f"{taken.order.doubt:d}"

@@ -18,6 +18,7 @@ import msgspec
 
 from wingbeat.catalog.versions import changed_data
 from wingbeat.control.data.code import changed_variable, code_of, may_move
+from wingbeat.control.recovery.cluster_objects import described
 from wingbeat.control.recovery.effects import Effects, History, first_change
 from wingbeat.control.recovery.present import Present
 from wingbeat.control.recovery.provenance import Provenance
@@ -239,11 +240,11 @@ def _of_environment(earlier: Provenance, now: Present) -> Iterator[RunReason]:
     yield RunReason(Cause.SETTINGS, changed_variable(earlier.server_variables, now.server_variables))
     for secret, (digest, scope) in zip(earlier.secrets, now.secrets, strict=True):
         if not secret.digests or UNREADABLE in secret.digests:
-            text = f"run {secret.run.run} did not record the version of the secret {secret.key!r}"
+            text = f"run {secret.run.run} did not record the version of {described(secret.group, secret.key)}"
             yield RunReason(Cause.SECRET_SCOPE, text)
         elif secret.digests != (digest,):
             cause = Cause.SECRET_VALUE if secret.scopes == (scope,) else Cause.SECRET_SCOPE
-            yield RunReason(cause, f"the secret {secret.key!r} changed")
+            yield RunReason(cause, f"{described(secret.group, secret.key)} changed")
     yield RunReason(Cause.IMAGE, now.image_change)
     for use in earlier.images:
         if may_move(use.image):

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import hmac
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import lru_cache, partial
 
 import msgspec
 from cachetools import TTLCache
+from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
+from wingbeat.control.recovery.cluster_objects import KINDS, described, objects_of
 from wingbeat.control.rpc.errors import Busy, NotNow
 from wingbeat.control.tenancy.secrets import ScopedValue
 from wingbeat.database import Connection, Database
@@ -25,7 +27,7 @@ REREAD_SECONDS = 2.0
 """A fan-out asks for each call, and on a cluster each read goes to the API server."""
 READ_TIMEOUT = 3.0
 UNREADABLE = "unreadable"
-"""In place of a digest."""
+"""In place of a digest. As the scope from a `ReadSecret`, it says that waiting would not help."""
 _REMEMBERED = 1024
 
 
@@ -45,8 +47,18 @@ class SecretVersions:
     The digests are keyed by the server's secret key, so the database alone does not allow guessing a value. Values are
     compared, not times: a secret that was created again with the same value has not changed."""
 
-    def __init__(self, db: Database, read: ReadSecret, key: bytes, variables: Mapping[str, str] | None = None) -> None:
-        """`variables` are those that the server gives to every task. They often hold passwords too."""
+    def __init__(
+        self,
+        db: Database,
+        read: ReadSecret,
+        key: bytes,
+        variables: Mapping[str, str] | None = None,
+        *,
+        on_cluster: bool = False,
+    ) -> None:
+        """`variables` are those that the server gives to every task. They often hold passwords too. With `on_cluster`,
+        `read` also knows the kinds of `cluster_objects`, which then count too."""
+        self._on_cluster = on_cluster
         self.variables = {
             ascii(name)[1:-1]: hmac.new(key, ascii((name, value)).encode(), "sha256").hexdigest()
             for name, value in (variables or {}).items()
@@ -62,7 +74,7 @@ class SecretVersions:
         if self.variables and (run, "", "") not in self._recorded:
             await self._db.write(partial(self._record_variables, run=run))
             self._recorded[run, "", ""] = None
-        for group, key in secrets_of(spec):
+        for group, key in _sources_in(spec, self._on_cluster):
             if (run, group, key) not in self._recorded:
                 await self._record(run, group, key)
                 self._recorded[run, group, key] = None
@@ -73,8 +85,11 @@ class SecretVersions:
             found = self._recent[run, use] = await self._version(run, use.run, use.group, use.key)
         return found
 
-    async def of_worker(self, run: RunId, secrets: Iterable[tuple[str, str]]) -> str:
-        """A digest that is equal for all runs of a project and domain while these secrets keep their values."""
+    async def of_worker(self, run: RunId, template: TaskTemplate) -> str:
+        """A digest that is equal for all runs of a project and domain while the task's secrets keep their values.
+        Empty if it has none."""
+        if not (secrets := _sources(template, self._on_cluster)):
+            return ""
         salt = msgspec.structs.replace(run, run="")
         try:
             versions = [await self.current(run, SecretUse(salt, group, key, (), ())) for group, key in secrets]
@@ -103,29 +118,40 @@ class SecretVersions:
             async with asyncio.timeout(READ_TIMEOUT):
                 found = await self._read(run, group, key)
         except (NotNow, TimeoutError):
-            raise Busy(f"the secret {key[:100]!r} cannot be read now; wait for the retry") from None
+            raise Busy(f"{described(group, key[:100])} cannot be read now; wait for the retry") from None
         if found is None:
             return "", ""
-        digest = hmac.new(self._key, f"{salt}\0{group}\0{key}\0".encode() + found.value, "sha256")
-        return digest.hexdigest(), found.scope
+        if found.scope == UNREADABLE:
+            return UNREADABLE, UNREADABLE
+
+        def digest(data: bytes) -> str:
+            return hmac.new(self._key, f"{salt}\0{group}\0{key}\0".encode() + data, "sha256").hexdigest()
+
+        return digest(found.value), digest(found.scope.encode()) if group in KINDS else found.scope
 
 
 def secret_uses(run: RunId, spec: bytes, facts: RunFacts) -> list[SecretUse]:
-    """Those of a task with this TaskSpec in `run`, whose facts are given."""
+    """Those of a task with this TaskSpec in `run`, whose facts are given. Only a cluster records objects."""
 
     def recorded(kind: Fact, group: str, key: str) -> tuple[str, ...]:
         return tuple(sorted(facts.get((kind, _name(group, key)), ())))
 
     return [
         SecretUse(run, *secret, recorded(Fact.SECRET, *secret), recorded(Fact.SECRET_SCOPE, *secret))
-        for secret in secrets_of(spec)
+        for secret in _sources_in(spec, True)
+        if secret[0] not in KINDS or recorded(Fact.SECRET, *secret)
     ]
 
 
 @lru_cache(maxsize=64)
-def secrets_of(spec: bytes) -> tuple[tuple[str, str], ...]:
-    """The group and key of each secret that a serialized TaskSpec declares."""
-    return tuple((each.group, each.key) for each in TaskSpec.FromString(spec).task_template.security_context.secrets)
+def _sources_in(spec: bytes, with_objects: bool) -> tuple[tuple[str, str], ...]:
+    return _sources(TaskSpec.FromString(spec).task_template, with_objects)
+
+
+def _sources(template: TaskTemplate, with_objects: bool) -> tuple[tuple[str, str], ...]:
+    """The group and key of each secret that a task declares."""
+    declared = [(each.group, each.key) for each in template.security_context.secrets]
+    return (*declared, *(objects_of(template) if with_objects else ()))
 
 
 def _name(group: str, key: str) -> str:

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from wingbeat.auth import ALL_PROJECTS
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
-from wingbeat.control.tenancy.secrets import KeptSecret, Key, ScopedValue
+from wingbeat.control.tenancy.secrets import KeptSecret, Key
 from wingbeat.kubernetes import ApiError, ClusterSecrets, Scope, Unreachable
-from wingbeat.resources import DEFAULT_ORG, RunId
+from wingbeat.resources import DEFAULT_ORG
 
 
 class ClusterKeeper:
@@ -39,14 +39,6 @@ class ClusterKeeper:
     async def get(self, key: Key) -> KeptSecret | None:
         found = await self._secrets.get(_scope(key), key[3])
         return KeptSecret(key, found.type, dt.datetime.fromisoformat(found.created)) if found else None
-
-    async def current(self, run: RunId, group: str, key: str) -> ScopedValue | None:
-        """What a pod of the run gets for a secret. Raises NotNow."""
-        try:
-            found = await self._secrets.find(run.project, run.domain, key, group)
-        except (ApiError, Unreachable) as error:
-            raise NotNow(f"the secret {key[:100]!r} cannot be read: {error}; try again later") from None
-        return ScopedValue(found.value, f"{found.scope.project}/{found.scope.domain}") if found else None
 
     async def values(self, project: str) -> Sequence[bytes]:
         """Raises NotNow."""

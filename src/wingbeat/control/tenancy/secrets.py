@@ -83,9 +83,7 @@ class ScopedValue(NamedTuple):
 
 @runtime_checkable
 class SecretReader(Protocol):
-    """A `SecretKeeper` whose values the server can read, so that a recovery notices when one changes."""
-
-    async def current(self, run: RunId, group: str, key: str) -> ScopedValue | None: ...
+    """A `SecretKeeper` whose values the server can read, so that it can mask them."""
 
     async def values(self, project: str) -> Sequence[bytes]:
         """Of the secrets of a project, or of `ALL_PROJECTS`, and of those that belong to no project."""

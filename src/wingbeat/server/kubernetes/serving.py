@@ -37,6 +37,7 @@ from wingbeat.server.kubernetes.diagnosis import DOCTOR, Diagnosis
 from wingbeat.server.kubernetes.home import namespace_home, wait_for_home
 from wingbeat.server.kubernetes.image_builds import ImageBuilds
 from wingbeat.server.kubernetes.log_archive import LogArchive
+from wingbeat.server.kubernetes.pod_inputs import PodInputs
 from wingbeat.server.kubernetes.pod_metrics import PodMetrics
 from wingbeat.server.kubernetes.podlogs import PodLogs
 from wingbeat.server.kubernetes.projects.bucket_access import PodAccess
@@ -186,6 +187,7 @@ class ClusterServer(_OnKubernetes):
         self._secrets = ClusterSecrets(self.client, namespace)
         self.control_options = {"secrets": ClusterKeeper(self._secrets, projects.secret_changed if projects else None)}
         self.control_options["find_secret"] = self.secret_values
+        self.control_options["read_from_cluster"] = PodInputs(self.client, self.database, self.settings, names).read
         self.control_options["task_variables"] = self.settings.pod_settings.default_env_vars
         if self.settings.registry:
             self._builds = ImageBuilds(self.client, self.settings, projects)

@@ -44,6 +44,8 @@ SERVE_RULES: Rules = (
     (GROUP, (PLURAL,), ("create",)),
     # `flyte create secret` and the like.
     ("", ("secrets",), ("list", "patch", "delete")),
+    # To notice that a result depended on one that has changed.
+    ("", ("configmaps",), ("get",)),
     ("metrics.k8s.io", ("pods",), ("list",)),
 )
 """The same for the whole back end."""

@@ -1,0 +1,46 @@
+"""On a cluster, the objects from which a pod gets variables and files count for reuse."""
+
+import pytest
+from tests.control.test_recovery_reruns import Flow
+
+from wingbeat.control.recovery.cluster_objects import POD_TEMPLATE
+from wingbeat.control.recovery.secret_versions import UNREADABLE
+from wingbeat.control.tenancy.secrets import ScopedValue
+
+STAGING = ScopedValue(b"staging", "")
+
+
+@pytest.fixture
+def objects():
+    return {}
+
+
+@pytest.fixture
+def more_options(objects):
+    async def read(run, group, key):
+        return objects[group, key]
+
+    return {"read_from_cluster": read}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "reason"),
+    [
+        (STAGING, STAGING, ""),
+        (STAGING, ScopedValue(b"production", ""), "a default of the cluster's pods changed"),
+        (
+            *[ScopedValue(b"", UNREADABLE)] * 2,
+            "run first did not record the version of a default of the cluster's pods",
+        ),
+    ],
+    ids=["unchanged", "changed", "forbidden"],
+)
+async def test_a_task_is_reused_only_if_they_are_known_to_be_unchanged(plane, make, objects, before, after, reason):
+    flow = Flow(plane, make)
+    objects[POD_TEMPLATE, ""] = before
+    await flow.begin("first")
+    await flow.calls("query")
+    objects[POD_TEMPLATE, ""] = after
+    await flow.begin("second", "first")
+    await flow.calls("query")
+    assert await flow.reasons() == ({"query": reason} if reason else {})
