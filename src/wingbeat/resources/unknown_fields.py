@@ -16,7 +16,7 @@ REMEDY = (
     "a task that sets one cannot run. Upgrade Wingbeat or, if no task depends on them, list them in the setting "
     "ignore_spec_fields"
 )
-_EMPTY = (None, "", [], {})
+_EMPTY: tuple[object, ...] = (None, "", [], {})
 """Zero and false count as set, as they do for `interruptible`."""
 
 _OURS = schema(TaskActionSpec)
