@@ -1,6 +1,7 @@
 """What counts for reuse of the cluster's Secrets, ConfigMaps and PodTemplates, on a real API server."""
 
 import base64
+from types import SimpleNamespace
 
 import pytest
 from flyteidl2.core.tasks_pb2 import TaskTemplate
@@ -72,10 +73,16 @@ async def test_the_default_template_changes_with_what_its_pods_see(client, names
 
 async def test_a_projects_own_secret_counts_in_place_of_the_copy(client, namespace, database):
     project = f"{namespace}-project"
-    await client.request("POST", "/api/v1/namespaces", body={"metadata": {"name": project}})
-    inputs = PodInputs(client, database, Settings(namespace=namespace), lambda name: project)
+    projects = SimpleNamespace(name=lambda name: project)
+
+    async def set_up(name):
+        await client.request("POST", "/api/v1/namespaces", body={"metadata": {"name": project}})
+
+    projects.problem = set_up
+    inputs = PodInputs(client, database, Settings(namespace=namespace), projects)
     original, own = ProjectSecrets(client, namespace, project), ClusterSecrets(client, project)
     await original.create(Scope(), "database", b"staging")
+    assert (await inputs.read(RUN, "", "database")).value == b"staging"
     await original.provide(await original.get(Scope(), "database"))
     await original.update(Scope(), "database", b"rotated")
     assert (await inputs.read(RUN, "", "database")).value == b"rotated"

@@ -134,7 +134,10 @@ def secret_uses(run: RunId, spec: bytes, facts: RunFacts) -> list[SecretUse]:
     """Those of a task with this TaskSpec in `run`, whose facts are given. Only a cluster records objects."""
 
     def recorded(kind: Fact, group: str, key: str) -> tuple[str, ...]:
-        return tuple(sorted(facts.get((kind, _name(group, key)), ())))
+        values = set(facts.get((kind, _name(group, key)), ()))
+        if group in KINDS and len(values) > 1:  # Most tasks read the same, so one outage would cost the whole run.
+            values.discard(UNREADABLE)
+        return tuple(sorted(values))
 
     return [
         SecretUse(run, *secret, recorded(Fact.SECRET, *secret), recorded(Fact.SECRET_SCOPE, *secret))

@@ -187,7 +187,7 @@ class ClusterServer(_OnKubernetes):
         self._secrets = ClusterSecrets(self.client, namespace)
         self.control_options = {"secrets": ClusterKeeper(self._secrets, projects.secret_changed if projects else None)}
         self.control_options["find_secret"] = self.secret_values
-        self.control_options["read_from_cluster"] = PodInputs(self.client, self.database, self.settings, names).read
+        self.control_options["read_from_cluster"] = PodInputs(self.client, self.database, self.settings, projects).read
         self.control_options["task_variables"] = self.settings.pod_settings.default_env_vars
         if self.settings.registry:
             self._builds = ImageBuilds(self.client, self.settings, projects)
