@@ -7,8 +7,8 @@ import uuid
 
 import pytest
 
-from wingbeat.sdk.replay import fills
 from wingbeat.sdk.replay.mutations import Snapshot
+from wingbeat.sdk.runtime import fills
 
 PRELUDE = """
 import dataclasses, functools, sqlite3, threading, types

@@ -3,8 +3,11 @@
 import dataclasses
 import datetime as dt
 import enum
+import functools
 import pathlib
+import threading
 import typing
+import uuid
 from typing import Any
 
 import pydantic
@@ -186,3 +189,48 @@ async def test_the_output_of_a_deployed_task_can_be_passed_on(value):
     output = await TypeEngine.to_python_value(await encoded(value, cls := type(value)), deployed(cls))
     assert await sent_to_deployed(output, cls) == value
     assert await sent(output, cls) == value
+
+
+@dataclasses.dataclass
+class Estimator:
+    epochs: int = 1
+    scratch: int = dataclasses.field(default=0, init=False, compare=False)
+    stage = "new"
+
+    def __post_init__(self):
+        self.fitted = False
+        self.losses = []
+        self.steps, self.name, self.started = self.epochs * 10, uuid.uuid4().hex, dt.datetime.now()
+        self.lock, self.connection, self._calls = threading.Lock(), None, 0
+        self.squares = {}
+        self.vocabulary = None
+        self.cache = {}
+
+    def square(self, number):
+        if number not in self.squares:
+            self.squares[number] = number**2
+        return self.squares[number]
+
+    def word(self, index):
+        if self.vocabulary is None:
+            self.vocabulary = ["a", "b"]
+        return self.vocabulary[index]
+
+    @functools.cached_property
+    def table(self):
+        return [1, 2]
+
+
+@pytest.mark.parametrize(("name", "value"), [("fitted", True), ("losses", [0.5]), ("stage", "old"), ("score", 0.9)])
+async def test_data_in_an_attribute_that_is_no_field_is_refused(name, value):
+    setattr(estimator := Estimator(), name, value)
+    with pytest.raises(TypeError, match=f"field `{name}` would be lost, because Estimator does not declare it"):
+        await sent(estimator, Estimator)
+
+
+async def test_a_class_with_caches_clients_private_names_and_derived_values_is_passed():
+    estimator = Estimator(epochs=2)
+    estimator.connection, estimator._calls, estimator.scratch, estimator.cache["a"] = threading.Event(), 1, 1, 1
+    assert (estimator.square(3), estimator.word(1), estimator.table) == (9, "b", [1, 2])
+    got = await sent(estimator, Estimator)
+    assert (got.steps, got.fitted, got.square(3), got.word(1)) == (20, False, 9, "b")

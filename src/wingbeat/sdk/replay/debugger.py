@@ -22,10 +22,10 @@ from typing import Any
 
 from ..needs import replace
 from ..runtime.dependencies import launch_options
-from ..runtime.imports import WINGBEAT_FOLDER
 from ..runtime.secret_sources import read_secrets
 from ..runtime.secret_values import masked
 from ..runtime.termination import RUN_TASK
+from ..runtime.unobserved import WINGBEAT_FOLDER
 from .contract import DEBUGGED_KEY, PROMPT_KEY, PROMPT_LENGTH
 from .differences import put_state
 from .journal import say

@@ -18,7 +18,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from .fills import CONTAINERS, Scope, Variable, changes_result, is_lazy, is_memo, is_own
+from ..runtime.fills import CONTAINERS, Scope, Variable, changes_result, is_lazy, is_memo, is_own
 
 ARGUMENT_BYTES, VARIABLE_BYTES = 2**26, 2**16
 """How much of a value's pickle is compared. The SDK serializes the arguments of each call anyway."""

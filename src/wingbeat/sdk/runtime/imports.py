@@ -33,12 +33,12 @@ from .distributions import (
 )
 from .importable import is_bundled, modules_below, search_folders
 from .local_outputs import own_folders
+from .unobserved import WINGBEAT_FOLDER
 
 TASK = ""
 """Stands for every importer that is neither installed nor part of Python."""
 _REQUIREMENT = re.compile(r"^Requires-Dist: *([\w.-]+)", re.MULTILINE)
 _STANDARD_LIBRARY = os.__file__.rpartition("/")[0] + "/"
-WINGBEAT_FOLDER = globals().get("__file__", "<pod>/sdk/runtime/").rpartition("/sdk/runtime/")[0] + "/"
 _LOADS = (
     (importlib.machinery.SourceFileLoader, "get_code", "path"),
     (importlib.machinery.SourcelessFileLoader, "get_code", "path"),

@@ -14,7 +14,8 @@ from types import FrameType
 from typing import Any
 
 from .distributions import SDK
-from .imports import IMPORTS, WINGBEAT_FOLDER
+from .imports import IMPORTS
+from .unobserved import WINGBEAT_FOLDER
 
 _FIELDS: dict[str, dict[str, tuple[str, ...]]] = {
     "TaskContext": {

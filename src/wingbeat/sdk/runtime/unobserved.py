@@ -9,6 +9,7 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
+WINGBEAT_FOLDER = globals().get("__file__", "<pod>/sdk/runtime/").rpartition("/sdk/runtime/")[0] + "/"
 OBSERVED_VARIABLE = "WINGBEAT_OBSERVED"
 PAUSE_MARK, RESUME_MARK = "/wingbeat-observer/pause", "/wingbeat-observer/resume"
 """A thread tells its observer by looking for these paths."""

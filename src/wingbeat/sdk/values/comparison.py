@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Set
 from decimal import Decimal
 from typing import Any, NamedTuple
 
+from .attributes import MISSING, is_cache, reset_attributes
 from .fields import PLAIN, Path, fields_of, is_guessed, is_model, is_record, stored_data_class
 from .plain_data import dropped_keys, field_names, validated
 
@@ -30,6 +31,9 @@ TAG = (
 _KEEP = (
     "Pass a value of the declared type. Each field must be stored, and stay the same when its class is built again "
     "from the stored fields"
+)
+_UNDECLARED = (
+    "does not declare it. Declare it as a field, with `field(init=False, compare=False)` if it need not arrive"
 )
 _SEQUENCES = (list, tuple, deque, range)
 
@@ -97,7 +101,17 @@ class Comparison:
         if self._parsed and is_model(sent):
             fields = {name: value for name, value in fields.items() if name in sent.model_fields_set}
         found = self._of_fields(fields, got)
-        return self._of_fields(_converted(sent, fields, got), got) if found and is_model(sent) else found
+        if not is_model(sent):
+            return found or self._of_attributes(sent, got)
+        return found and self._of_fields(_converted(sent, fields, got), got)
+
+    def _of_attributes(self, sent: Any, got: Any) -> Difference | None:
+        for name, value, arrived in reset_attributes(sent, got):
+            is_absent = arrived is MISSING or arrived is None
+            differs = value is not arrived and (is_absent or self.difference(value, arrived))
+            if differs and not is_cache(type(sent), name, value, arrived):
+                return Difference((f".{name}",), f"would be lost, because {type(sent).__name__} {_UNDECLARED}")
+        return None
 
     def _of_fields(self, fields: Mapping[str, Any], got: Any) -> Difference | None:
         arrived = fields_of(got)

@@ -18,7 +18,7 @@ import types
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple, cast
 
-from ..runtime.imports import WINGBEAT_FOLDER
+from .unobserved import WINGBEAT_FOLDER
 
 CONTAINERS = (list, dict, set, collections.deque)
 MAX_METHOD_DEPTH = 3
