@@ -5,11 +5,14 @@ import datetime as dt
 import enum
 import functools
 import pathlib
+import subprocess
+import sys
 import threading
 import typing
 import uuid
 from typing import Any
 
+import cloudpickle
 import pydantic
 import pytest
 from flyte.types import TypeEngine
@@ -234,3 +237,25 @@ async def test_a_class_with_caches_clients_private_names_and_derived_values_is_p
     assert (estimator.square(3), estimator.word(1), estimator.table) == (9, "b", [1, 2])
     got = await sent(estimator, Estimator)
     assert (got.steps, got.fitted, got.square(3), got.word(1)) == (20, False, 9, "b")
+
+
+class Tuned(BaseModel):
+    model_config = ConfigDict(alias_generator=to_camel, populate_by_name=True, extra="forbid")
+    batch_size: int = 1
+    learning_rate: float = 0.1
+    all_schedules: list[Schedule] = []
+
+
+async def test_an_output_that_is_read_without_its_class_has_its_values_under_aliases_and_names():
+    tuned = Tuned(batch_size=8, learning_rate=0.5, all_schedules=[Schedule(warm_steps=7)])
+    read = await TypeEngine.to_python_value(await encoded(tuned, Tuned), deployed(Tuned))
+    assert (read.batchSize, read.learningRate, read.learning_rate, read.allSchedules[0].warmSteps) == (8, 0.5, 0.5, 7)
+    read.learning_rate = 0.25
+    assert await sent_to_deployed(read, Tuned) == tuned.model_copy(update={"learning_rate": 0.25})
+
+
+def test_a_pickle_of_such_an_output_loads_without_wingbeat(starts_processes):
+    read = deployed(Tuned).model_validate({"learning_rate": 0.5})
+    program = "import pickle, sys; sys.modules['wingbeat'] = None; print(pickle.load(sys.stdin.buffer).learningRate)"
+    done = subprocess.run([sys.executable, "-c", program], input=cloudpickle.dumps(read), capture_output=True)
+    assert done.stdout == b"0.5\n", done.stderr.decode()

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import collections
 import functools
 import operator
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from importlib import import_module
-from types import UnionType
+from types import FunctionType, UnionType
 from typing import Any, Union, get_args, get_origin
 
 from .fields import fields_of, is_guessed, is_model, is_record, stored_data_class
+from .repairs import spelling
 
 _SCHEMA = "__wingbeat_schema__"
 
@@ -18,10 +20,54 @@ def keeping_schema(guess: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(guess)
     def guess_class(schema: Any, *args: Any, **kwargs: Any) -> Any:
         cls = guess(schema, *args, **kwargs)
+        _read_names(cls)
         setattr(cls, _SCHEMA, schema)
         return cls
 
     return guess_class
+
+
+def _readers(fields: Collection[str]) -> tuple[Callable[[Any], Any], Callable[[Any], Any]]:
+    """A schema has only a field's alias, but with `populate_by_name` the field's name is stored, which is spelled like
+    the alias: see `repairs`. One function finds the field for a name, and the other gives data the schema's keys.
+
+    They refer to nothing in this package, because a pickle of a guessed class contains them."""
+    spell, known = FunctionType(spelling.__code__, {}), frozenset(fields)
+    spellings = collections.Counter(map(spell, known))
+    by_spelling = {spell(name): name for name in known if spellings[spell(name)] == 1}
+
+    def field_of(name: Any) -> Any:
+        return by_spelling.get(spell(name), name) if isinstance(name, str) and name[:1] != "_" else name
+
+    def moved(data: Any) -> Any:
+        if not isinstance(data, dict) or data.keys() <= known:
+            return data
+        return {key if field_of(key) in data else field_of(key): value for key, value in data.items()}
+
+    return field_of, moved
+
+
+def _read_names(guessed: Any) -> None:
+    """Makes the class take a field's name for its alias. The SDK guesses a dataclass for a model in a list or dict."""
+    is_dataclass = not hasattr(guessed, "model_validate")
+    field_of, moved = _readers(guessed.__dataclass_fields__ if is_dataclass else guessed.model_fields)
+    before = import_module("pydantic_core").core_schema.no_info_before_validator_function
+    guessed.__get_pydantic_core_schema__ = staticmethod(lambda source, handler: before(moved, handler(source)))
+    if is_dataclass:
+        return
+    base = guessed.__base__
+
+    def is_name(model: Any, name: str) -> bool:
+        return field_of(name) != name and name not in (model.model_extra or ())
+
+    def get_attribute(model: Any, name: str) -> Any:
+        return getattr(model, field_of(name)) if is_name(model, name) else base.__getattr__(model, name)
+
+    def set_attribute(model: Any, name: str, value: Any) -> None:
+        base.__setattr__(model, field_of(name) if is_name(model, name) else name, value)
+
+    guessed.__getattr__, guessed.__setattr__ = get_attribute, set_attribute
+    guessed.model_rebuild(force=True)
 
 
 def with_any_items(guess: Callable[..., Any]) -> Callable[..., Any]:
