@@ -217,10 +217,10 @@ def _is_equal(sent: Any, got: Any) -> bool:
 
 
 def _changed(sent: Any, got: Any, advice: str) -> Difference:
-    return Difference((), f"is {_shown(sent)}, but would arrive as {_shown(got)}. {advice}")
+    return Difference((), f"is {shown(sent)}, but would arrive as {shown(got)}. {advice}")
 
 
-def _shown(value: Any) -> str:
+def shown(value: Any) -> str:
     if isinstance(value, (*PLAIN, enum.Enum, numbers.Number)) and len(text := repr(value)) <= SHOWN:
         return text
     kind = f"of type {type(value).__name__}"

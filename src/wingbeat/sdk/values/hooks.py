@@ -20,6 +20,7 @@ from .arguments import check_arguments
 from .deployed import keeping_schema, real_class, with_any_items
 from .enum_names import with_members
 from .fields import is_model
+from .frames import frame_change
 from .metadata import keys_of, set_offset, set_order, time_of, with_offset, with_sorted_keys
 from .repairs import repaired
 from .sending import ENGINE, encode
@@ -39,8 +40,12 @@ _TRACE_INPUTS = {
     "flyte._internal.controllers.remote._controller": "RemoteController",
     "flyte._internal.controllers._local_controller": "LocalController",
 }
+_FRAMES = "flyte.io._dataframe.basic_dfs"
+_FRAME_WRITER = f"async {_FRAMES}:PandasToParquetEncodingHandler.encode(self,dataframe)"
 _is_unchecked: contextvars.ContextVar[bool] = contextvars.ContextVar("wingbeat_is_unchecked", default=False)
-"""Inside a value whose whole is checked, and for the inputs of a trace, which nothing decodes."""
+"""Inside a value whose whole is checked."""
+_is_trace_input: contextvars.ContextVar[bool] = contextvars.ContextVar("wingbeat_is_trace_input", default=False)
+"""Nothing decodes those."""
 
 
 def legacy_rule() -> contextvars.ContextVar[Callable[[], bool]]:
@@ -61,18 +66,19 @@ async def _write(original: Any, python_val: Any, python_type: Any, expected: Any
     if _is_legacy():
         return await original(python_val, python_type, expected)
     python_type = real_class(python_val, python_type)
-    if _is_unchecked.get():
+    if _is_unchecked.get() or _is_trace_input.get():
         return await original(python_val, python_type, expected)
-    return await _unchecked(encode, lambda value: original(value, python_type, expected), python_val, python_type)
+    checked = functools.partial(_within, _is_unchecked, encode)
+    return await checked(lambda value: original(value, python_type, expected), python_val, python_type)
 
 
-async def _unchecked(function: Any, /, *args: Any, **kwargs: Any) -> Any:
-    before = _is_unchecked.get()
-    _is_unchecked.set(True)
+async def _within(flag: contextvars.ContextVar[bool], function: Any, /, *args: Any, **kwargs: Any) -> Any:
+    before = flag.get()
+    flag.set(True)
     try:
         return await function(*args, **kwargs)
     finally:
-        _is_unchecked.set(before)  # Not a reset: an abandoned coroutine is closed in another context.
+        flag.set(before)  # Not a reset: an abandoned coroutine is closed in another context.
 
 
 async def _write_dict(original: Any, transformer: Any, python_val: Any, *args: Any, **kwargs: Any) -> Any:
@@ -87,6 +93,12 @@ async def _read_dict(original: Any, transformer: Any, lv: Any, *args: Any, **kwa
     if lv.HasField("map") and type(value) is dict:
         return {key: value[key] for key in (sorted(value) if _is_legacy() else keys_of(lv))}
     return with_sorted_keys(value) if lv.scalar.HasField("generic") and not lv.metadata else value
+
+
+async def _write_frame(original: Any, handler: Any, dataframe: Any, *args: Any, **kwargs: Any) -> Any:
+    if not (_is_trace_input.get() or _is_legacy()) and (change := frame_change(dataframe.val)):
+        raise sys.modules[ENGINE].TypeTransformerFailedError(f"{change}.")
+    return await original(handler, dataframe, *args, **kwargs)
 
 
 async def _write_time(original: Any, python_val: Any, *args: Any, **kwargs: Any) -> Any:
@@ -115,7 +127,7 @@ async def _read_models(original: Any, transformer: Any, lv: Any, *args: Any, **k
 def _checking_arguments(original: Any) -> Any:
     @functools.wraps(original)
     def convert_to_kwargs(interface: Any, /, *args: Any, **kwargs: Any) -> Any:
-        if kwargs and not _is_unchecked.get() and not _is_legacy():
+        if kwargs and not (_is_unchecked.get() or _is_trace_input.get() or _is_legacy()):
             check_arguments(list(interface.inputs), len(args), kwargs)
         return original(interface, *args, **kwargs)
 
@@ -177,7 +189,12 @@ NEEDS = (
 
 def _leave_trace_inputs(need: str) -> None:
     if not unmet((need,)):
-        replace_coroutine(need, _unchecked)
+        replace_coroutine(need, functools.partial(_within, _is_trace_input))
+
+
+def _check_frames() -> None:
+    if not unmet((_FRAME_WRITER,)):
+        replace_coroutine(_FRAME_WRITER, _write_frame)
 
 
 def install() -> None:
@@ -193,6 +210,7 @@ def install() -> None:
         replace(_MODEL_IN_WRAPPER, _keeping_aliases)
     if not unmet((_WRAPPER_READER,)):
         replace_coroutine(_WRAPPER_READER, _read_models)
+    after_import(_FRAMES, _check_frames)
     for module, controller in _TRACE_INPUTS.items():
         after_import(module, functools.partial(_leave_trace_inputs, f"async {module}:{controller}.get_action_outputs"))
 
