@@ -27,6 +27,7 @@ import pandas as pd
 import pydantic
 import pytest
 
+from wingbeat.sdk.replay import mutations
 from wingbeat.sdk.replay.mutations import SeededGenerators, Snapshot
 
 
@@ -263,3 +264,75 @@ def test_a_change_of_one_row_in_a_table_of_records_is_noticed(kind, container):
         assert snapshot.changes().variable == ""
         change()
         assert snapshot.changes().variable == "table"
+
+
+SCORES, WIDE, LONG = np.zeros(10_000), pd.DataFrame({"n": range(10_000), "name": "a"}), [0.5] * 100_000
+SQUARES = {}
+
+
+def assigns_a_cell():
+    SCORES[-1] = SCORES[-1] + 1
+
+
+def adds_in_place():
+    scores = SCORES
+    scores[5:] += 1
+
+
+def calls_for_the_effect():
+    SCORES.fill(SCORES[0] + 1)
+
+
+def writes_an_output():
+    return np.add(SCORES, 1, out=SCORES)
+
+
+def increment(values):
+    values[-1] += 1
+
+
+def passes_it_on():
+    increment(LONG)
+
+
+def renames_a_row():
+    WIDE.loc[9_999, "name"] += "b"
+
+
+def writes_the_same():
+    SCORES[0] = SCORES[0]
+    WIDE.info(buf=io.StringIO())
+
+
+def square(number):
+    if number not in SQUARES:
+        SQUARES[number] = number**2
+    return SQUARES[number]
+
+
+def only_reads():
+    print(SCORES[0], LONG[-1])
+    return SCORES.sum() + WIDE["n"].max() + square(-1)
+
+
+@pytest.mark.parametrize(
+    ("trace", "name"),
+    [
+        *((each, "SCORES") for each in (assigns_a_cell, adds_in_place, calls_for_the_effect, writes_an_output)),
+        (passes_it_on, "LONG"),
+        (renames_a_row, "WIDE"),
+        (writes_the_same, ""),
+    ],
+)
+def test_a_write_anywhere_in_a_large_variable_is_a_change(trace, name):
+    snapshot = Snapshot(trace, (), {})
+    trace()
+    assert snapshot.changes().variable == name
+
+
+def test_a_large_variable_is_not_read_whole_for_a_trace_that_only_reads_it_or_fills_a_memo(monkeypatch):
+    assert len([square(number) for number in range(50_000)]) * 2 > mutations.VARIABLE_BYTES
+    limits, checksum = set(), mutations._Checksum
+    monkeypatch.setattr(mutations, "_Checksum", lambda limit: limits.add(limit) or checksum(limit))
+    Snapshot(only_reads, (), {}).changes()
+    assert limits == {mutations.VARIABLE_BYTES}

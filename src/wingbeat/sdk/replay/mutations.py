@@ -18,10 +18,11 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from ..runtime.fills import CONTAINERS, Scope, Variable, changes_result, is_lazy, is_memo, is_own
+from ..runtime.fills import CONTAINERS, Scope, Variable, changes_result, is_lazy, is_memo, is_own, may_overwrite
 
 ARGUMENT_BYTES, VARIABLE_BYTES = 2**26, 2**16
-"""How much of a value's pickle is compared. The SDK serializes the arguments of each call anyway."""
+"""How much of a value's pickle is compared. The SDK serializes the arguments of each call anyway. A variable that the
+trace may overwrite is compared as an argument is."""
 MAX_FUNCTIONS, MAX_VARIABLES = 50, 100
 MAX_ATTRIBUTES, MAX_DEPTH = 100, 3
 """Of the project's objects in one value, whose attributes are compared one by one."""
@@ -64,6 +65,16 @@ _STATES: dict[str, Callable[[Any], Any]] = {
 _SEEDED_INSIDE = -1
 """In place of a generator's state before a trace that seeds it."""
 _Read = Callable[[], Any]
+_Users = list[types.CodeType]
+"""The trace's function, and the project's functions below it."""
+
+
+class _Digest(NamedTuple):
+    """The fingerprint of a value that is pickled for it."""
+
+    checksum: int
+    length: int
+    is_partial: bool
 
 
 class Changes(NamedTuple):
@@ -79,10 +90,14 @@ class Changes(NamedTuple):
 class _Part:
     """The state of a variable, an argument, or one attribute of the project's objects in them."""
 
-    def __init__(self, variable: Variable, value: Any, holder: Any, *, is_argument: bool) -> None:
+    def __init__(self, variable: Variable, value: Any, holder: Any, users: _Users, *, is_argument: bool) -> None:
         self.variable, self.value, self.holder = variable, value, holder
         self._is_argument = is_argument
         self.fingerprint = type(value) if _attributes(value) is not None else self._fingerprint(value)
+        is_partial = isinstance(self.fingerprint, _Digest) and self.fingerprint.is_partial
+        if is_partial and not is_argument and self._is_written(users):
+            self._is_argument = True
+            self.fingerprint = self._fingerprint(value)
         self.size = len(value) if type(value) in CONTAINERS else None
         items = itertools.islice(value.items(), MAX_CELLS) if type(value) is dict else ()
         self._unset = [key for key, each in items if each is None]
@@ -102,6 +117,14 @@ class _Part:
             return []
         return [each for _, each in items[old.size :]] + [self.value[key] for key in old._unset]
 
+    def _is_written(self, users: _Users) -> bool:
+        """Only then is a large value worth reading whole. A memo only grows, and a mapped file outlives the process."""
+        name = self.variable.name
+        if not _is_data(self.value) or type(self.value).__name__ == "memmap":
+            return False
+        is_written = any(name in _names_in(code) + code.co_freevars and may_overwrite(code, name) for code in users)
+        return is_written and not (type(self.value) is dict and is_memo(self.variable, []))
+
     def _fingerprint(self, value: Any) -> Any:
         return _fingerprint(value, is_argument=self._is_argument)
 
@@ -109,8 +132,8 @@ class _Part:
 class _Watched:
     """An argument or a variable, with its parts as they were before the trace."""
 
-    def __init__(self, variable: Variable, read: _Read, *, is_argument: bool = False) -> None:
-        self.variable, self._read, self._is_argument = variable, read, is_argument
+    def __init__(self, variable: Variable, read: _Read, users: _Users, *, is_argument: bool = False) -> None:
+        self.variable, self._read, self._users, self._is_argument = variable, read, users, is_argument
         self._before = self._parts()
 
     def filled(self, users: list[types.CodeType]) -> list[str] | None:
@@ -144,7 +167,7 @@ class _Watched:
         parts, seen = {}, set()
         pending = [(self.variable.name, self.variable, self._read(), None)]
         for path, variable, value, holder in pending:
-            parts[path] = part = _Part(variable, value, holder, is_argument=self._is_argument)
+            parts[path] = part = _Part(variable, value, holder, self._users, is_argument=self._is_argument)
             if (attributes := _attributes(value)) is None or id(value) in seen:
                 continue
             seen.add(id(value))
@@ -169,7 +192,7 @@ class Snapshot:
             each for each in (*zip(names, args, strict=False), *kwargs.items()) if type(each[1]) not in _SCALARS
         ]
         self._arguments = [
-            _Watched(Variable(name, Scope.CAPTURED, code), functools.partial(_identity, value), is_argument=True)
+            _Watched(Variable(name, Scope.CAPTURED, code), functools.partial(_identity, value), [], is_argument=True)
             for name, value in arguments
         ]
         self._variables: list[_Watched] = []
@@ -178,14 +201,18 @@ class Snapshot:
         self._reach = _Reach(function, [type(value) for _, value in arguments])
         self._generators, self._settings = generator_states(), _settings()
         self._seeds = code is not None and any("seed" in name.split("_") for name in _names_in(code))
+        variables: list[tuple[Variable, _Read]] = []
         with contextlib.suppress(Exception):  # A proxy object can raise anything when it is inspected.
-            for variable, read in itertools.islice(self._reach.variables(), MAX_VARIABLES):
-                self._variables.append(_Watched(variable, read))
+            variables.extend(itertools.islice(self._reach.variables(), MAX_VARIABLES))
+        users = [each.__code__ for each in self._reach.functions[:MAX_FUNCTIONS] if inspect.isfunction(each)]
+        with contextlib.suppress(Exception):
+            for variable, read in variables:
+                self._variables.append(_Watched(variable, read, users))
             for name, getter in self._reach.cached.items():
                 results = _cached_results(getter)
                 self._caches.append((name, getter, results))
                 kept = functools.partial(_identity, results[:MAX_CACHED])
-                self._variables.append(_Watched(Variable(f"{name}()", Scope.CAPTURED, None), kept))
+                self._variables.append(_Watched(Variable(f"{name}()", Scope.CAPTURED, None), kept, []))
 
     def reaches(self, function: Any) -> bool:
         """Whether the trace's code mentions that function, directly or through the project's other functions."""
@@ -399,13 +426,13 @@ class _Checksum:
     """A file that raises OverflowError once it has had `limit` bytes."""
 
     def __init__(self, limit: int) -> None:
-        self.value, self._left = 0, limit
+        self.value, self.left = 0, limit
 
     def write(self, data: Any) -> None:
-        part = pickle.PickleBuffer(data).raw()[: self._left]
+        part = pickle.PickleBuffer(data).raw()[: self.left]
         self.value = zlib.crc32(part, self.value)
-        self._left -= len(part)
-        if not self._left:
+        self.left -= len(part)
+        if not self.left:
             raise OverflowError
 
 
@@ -447,6 +474,8 @@ class _Pickler(pickle.Pickler):
     """Writes what counts as the state of a value. Its output is only compared, and cannot be loaded."""
 
     is_argument = False
+    is_partial = False
+    """It has left out the content of a large array."""
 
     def reducer_override(self, value: Any) -> Any:
         if value is tuple:
@@ -466,6 +495,7 @@ class _Pickler(pickle.Pickler):
         if package == "builtins" and hasattr(kind, "__length_hint__"):  # An iterator
             return tuple, (value.__length_hint__(),)
         if package in _ARRAYS and not self.is_argument and getattr(value, "size", 0) > MAX_CELLS:
+            self.is_partial = True
             return tuple, (value.shape,)
         if is_own(kind.__module__) and attributes and not isinstance(value, (dict, list, set)):
             state = {name: each for name, each in attributes.items() if not _is_cached(kind, name)}
@@ -531,4 +561,5 @@ def _fingerprint(value: Any, *, is_argument: bool = False) -> Any:
     pickler.is_argument = is_argument
     with contextlib.suppress(Exception):  # Pickling runs the code of its classes.
         pickler.dump(_as_table(value, limit))
-    return checksum.value, len(value) if issubclass(type(value), (list, dict, set)) else 0
+    length = len(value) if issubclass(type(value), (list, dict, set)) else 0
+    return _Digest(checksum.value, length, pickler.is_partial or not checksum.left)

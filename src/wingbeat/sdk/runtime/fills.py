@@ -27,6 +27,7 @@ _MUTATING = frozenset(
     {"add", "append", "appendleft", "clear", "discard", "extend", "insert", "pop", "popleft", "remove", "setdefault"}
     | {"sort", "update"}
 )
+_GROWING = ("add", "append", "extend", "insert")
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 _IDENTITY = (ast.Is, ast.IsNot)
 _MEMBERSHIP = (ast.In, ast.NotIn)
@@ -78,6 +79,13 @@ def changes_result(users: Iterable[types.CodeType], getter: str, value: Any) -> 
         elif any(_mutates(node, value) for node in _results(function, getter)):
             return True
     return False
+
+
+@functools.lru_cache(maxsize=1024)
+def may_overwrite(code: types.CodeType, name: str) -> bool:
+    """Whether the function may change the value of that name in place, other than by making it longer."""
+    function = _definition(code)
+    return function is not None and any(map(_overwrites, _results(function, name)))
 
 
 # -- the rule ----------------------------------------------------------------------------------------------------------
@@ -217,6 +225,18 @@ def _mutates(node: ast.AST, value: Any, depth: int = MAX_METHOD_DEPTH) -> bool:
     itself = method.__code__.co_varnames[:1]
     nodes = [each for each in ast.walk(definition) if isinstance(each, ast.Name) and each.id in itself]
     return any(_mutates(each, value, depth - 1) for each in nodes)
+
+
+def _overwrites(node: ast.AST) -> bool:
+    """Whether it or a part of it is assigned to, or is given to a call that is made for its effect."""
+    parent = _parent(node)
+    if isinstance(parent, (ast.Attribute, ast.Subscript)) and parent.value is node:
+        return _name_of(parent) not in _GROWING and (not isinstance(parent.ctx, ast.Load) or _overwrites(parent))
+    if isinstance(parent, ast.keyword):
+        return parent.arg == "out" or _is_statement(_parent(parent))
+    if isinstance(parent, ast.Call):
+        return _is_statement(parent) and _name_of(parent.func) != "print"
+    return isinstance(parent, ast.AugAssign) and parent.target is node
 
 
 # -- expressions -------------------------------------------------------------------------------------------------------
