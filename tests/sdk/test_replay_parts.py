@@ -189,3 +189,27 @@ def test_a_file_counts_for_all_running_traces_unless_it_is_scratch_space(tmp_pat
     (tmp_path / "cwd/brief").unlink()
     assert files.end("first") == files.end("second") == (["$TMPDIR/tmp_of_task/rows"], [])
     assert files.end("late") == ([], [])
+
+
+def test_what_a_trace_writes_in_a_large_tree_is_noticed_beyond_the_watched_files_and_folders(tmp_path):
+    names = sorted(f"{number}/rows" for number in range(300))
+    for name in (*names, ".cache/entry"):
+        (tmp_path / name).parent.mkdir()
+        (tmp_path / name).write_text("1")
+    files = LocalFiles(Folders(str(tmp_path)), "/storage")
+    files.begin("reads", ())
+    for name in names:
+        (tmp_path / name).open("r+").close()
+        (tmp_path / f"{name}.log").write_text("read")
+        (tmp_path / f"{name}.log").unlink()
+    (tmp_path / ".cache/entry").write_text("22")
+    assert files.end("reads") == ([], [])
+    files.begin("writes", ())
+    for name in names[:150]:
+        (tmp_path / name).write_text("22")
+    for name in names[150:]:
+        (tmp_path / "part").write_text("22")
+        (tmp_path / "part").replace(tmp_path / name)
+    for name in names:
+        (tmp_path / f"{name}2").write_text("1")
+    assert [sorted(each) for each in files.end("writes")] == [[f"{name}2" for name in names], names]

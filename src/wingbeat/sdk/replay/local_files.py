@@ -20,14 +20,16 @@ from typing import Any
 from .history import Folders
 
 MAX_FOLDERS, MAX_ENTRIES = 200, 5000
-"""Of the working or temporary folder, and of each folder in it. What is beyond them is not noticed."""
+"""Of the working or temporary folder, and of each folder in it. Beyond them, only Python's own writes are noticed."""
 MAX_WATCHED = 100
-"""Files whose changes are noticed too."""
+"""Files whose changes are noticed too, whoever makes them."""
 MAX_VALUES = 200
 """Of the parts of a result that are searched for paths."""
 CLOCK_TICK = 0.05
 """A folder that has changed this recently may change again without getting a new time."""
 _IGNORED = ("__pycache__", "site-packages", "node_modules")
+_UNWATCHED = (".log", ".py")
+"""Logs, which a trace adds to whenever it logs, and the task's source."""
 _OF_LIBRARIES = (
     "flyte-tmp-",
     "flyte-cp",
@@ -60,6 +62,8 @@ class WorkingFolder:
         self._root, self._others = str(root), others
         self._folders: dict[str, tuple[int, set[str]]] = {}
         self._watched: dict[str, tuple[int, int] | None] = {}
+        self.is_partial = False
+        """It has reached a limit, so `changes` may miss some."""
         self._watch(self._scan(self._root))
 
     @property
@@ -81,13 +85,26 @@ class WorkingFolder:
         self._watch(new)
         return self._relative(new), self._relative(changed)
 
+    def misses(self, path: str) -> bool:
+        """Whether a change of that file counts, but may not be among the `changes`."""
+        if not (self.is_partial and path.startswith(f"{self._root.rstrip('/')}/")) or path in self._watched:
+            return False
+        *folders, name = names = Path(path).relative_to(self._root).parts
+        if name.endswith(_UNWATCHED) or any(map(_is_ignored, names)):
+            return False
+        below = itertools.accumulate(folders, os.path.join, initial=self._root)
+        with contextlib.suppress(OSError):
+            device = Path(next(below)).stat().st_dev
+            return all(self._is_own(each, device) and not Path(each).is_symlink() for each in below)
+        return False
+
     def _relative(self, paths: list[str]) -> list[str]:
         return sorted(os.path.relpath(path, self._root) for path in paths)
 
     def _watch(self, paths: list[str]) -> None:
-        """Not logs, which a trace adds to whenever it logs, nor the task's source."""
-        wanted = (path for path in paths if not path.endswith((".log", ".py")))
+        wanted = (path for path in paths if not path.endswith(_UNWATCHED))
         self._watched |= {path: _version(path) for path in itertools.islice(wanted, MAX_WATCHED - len(self._watched))}
+        self.is_partial |= next(wanted, None) is not None
 
     def _scan(self, top: str) -> list[str]:
         found, pending = [], [top]
@@ -95,21 +112,28 @@ class WorkingFolder:
             with contextlib.suppress(OSError), os.scandir(folder) as listing:
                 status, known = Path(folder).stat(), self._folders.get(folder, (0, set()))[1]
                 entries = list(itertools.islice(listing, MAX_ENTRIES))
+                self.is_partial |= len(entries) == MAX_ENTRIES
                 recent = time.time() - status.st_mtime < CLOCK_TICK
                 self._folders[folder] = 0 if recent else status.st_mtime_ns, {entry.name for entry in entries}
                 for entry in entries:
-                    if entry.name in known or entry.name.startswith((".nfs", *_OF_LIBRARIES)) or entry.name in _IGNORED:
+                    if entry.name in known or _is_ignored(entry.name):
                         continue
                     if not entry.is_dir(follow_symlinks=False):
                         found.append(entry.path)
-                    elif len(self._folders) + len(pending) < MAX_FOLDERS and self._is_own(entry, status.st_dev):
+                    elif len(self._folders) + len(pending) >= MAX_FOLDERS:
+                        self.is_partial = True
+                    elif self._is_own(entry.path, status.st_dev):
                         pending.append(entry.path)
         return found
 
-    def _is_own(self, folder: os.DirEntry[str], device: int) -> bool:
+    def _is_own(self, folder: str, device: int) -> bool:
         """In a container, the working folder can be the root."""
-        has_other = any(f"{each}/".startswith(f"{folder.path}/") for each in self._others)
-        return not has_other and not folder.name.startswith(".") and folder.stat().st_dev == device
+        has_other = any(f"{each}/".startswith(f"{folder}/") for each in self._others)
+        return not has_other and not Path(folder).name.startswith(".") and Path(folder).stat().st_dev == device
+
+
+def _is_ignored(name: str) -> bool:
+    return name.startswith((".nfs", *_OF_LIBRARIES)) or name in _IGNORED
 
 
 @dataclasses.dataclass
@@ -124,6 +148,8 @@ class _Writes:
     """The absolute paths that it has opened for writing, and whether it began by emptying them."""
     foreign: set[str] = dataclasses.field(default_factory=set)
     """Those that other code has opened for writing."""
+    before: dict[str, tuple[int, int] | None] = dataclasses.field(default_factory=dict)
+    """In a large tree, the versions that those of `own` had."""
 
 
 _watchers: weakref.WeakSet[LocalFiles] = weakref.WeakSet()
@@ -131,13 +157,19 @@ _watchers_lock = threading.RLock()
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
-    if event == "open" and arguments[2] & (os.O_WRONLY | os.O_RDWR) and not isinstance(arguments[0], int):
-        with contextlib.suppress(OSError, TypeError):  # An error here would fail the `open`.
-            path = os.path.abspath(os.fsdecode(arguments[0]))  # noqa: PTH100  Links must stay as they are.
-            with _watchers_lock:
-                watchers = list(_watchers)
-            for each in watchers:
-                each.opened(path, empties=bool(arguments[2] & os.O_TRUNC))
+    if event == "open" and arguments[2] & (os.O_WRONLY | os.O_RDWR):
+        _announce(arguments[0], empties=bool(arguments[2] & os.O_TRUNC))
+    elif event == "os.rename":
+        _announce(arguments[1], empties=True)
+
+
+def _announce(file: Any, *, empties: bool) -> None:
+    with contextlib.suppress(OSError, TypeError, ValueError):  # An error would fail the call. It may be a descriptor.
+        path = os.path.abspath(os.fsdecode(file))  # noqa: PTH100  Links must stay as they are.
+        with _watchers_lock:
+            watchers = list(_watchers)
+        for each in watchers:
+            each.opened(path, empties=empties)
 
 
 @functools.cache
@@ -181,6 +213,8 @@ class LocalFiles:
         for trace, writes in running:
             if writer in (trace, None):
                 writes.own.setdefault(path, empties)
+                if path not in writes.before and self._is_partial():
+                    writes.before[path] = _version(path)
             else:
                 writes.foreign.add(path)
 
@@ -188,7 +222,7 @@ class LocalFiles:
         local = tuple(f"{each}/" for each in (self._folders.tmp, self._folders.downloads) if each)
         with self._lock:
             self._collect()
-            if self._running:
+            if self._running or self._is_partial():
                 watch_opens()
             if self._temporary is not None and not self._running:
                 self._of_task = self._temporary.entries
@@ -199,6 +233,7 @@ class LocalFiles:
         with self._lock:
             self._collect()
             writes = self._running.pop(trace, _Writes({}))
+            self._add_unwatched(writes)
         new = [path for path in writes.new if self._is_left(path, writes)]
         changed = [path for path in writes.changed if path not in writes.new and self._is_left(path, writes)]
         if stored:  # The next trace may use the same name.
@@ -216,6 +251,22 @@ class LocalFiles:
         for writes in self._running.values() if new or changed else ():
             writes.new += new
             writes.changed += changed
+
+    def _is_partial(self) -> bool:
+        return self._working.is_partial or (self._temporary is not None and self._temporary.is_partial)
+
+    def _add_unwatched(self, writes: _Writes) -> None:
+        """Those that Python has seen the trace write, beyond the limits of the two folders."""
+        known = {*writes.new, *writes.changed}
+        for path, before in list(writes.before.items()):
+            if self._working.misses(path):
+                name = os.path.relpath(path, self._folders.cwd)
+            elif self._temporary is not None and self._temporary.misses(path):
+                name = TEMPORARY + os.path.relpath(path, self._folders.tmp)
+            else:
+                continue
+            if name not in known and _version(path) != before and Path(path).is_file():
+                (writes.new if before is None else writes.changed).append(name)
 
     def _is_exported(self, path: str, writes: _Writes, stored: Set[str]) -> bool:
         """Whether the trace has written the file anew and stored it, so that only the name was used before."""
