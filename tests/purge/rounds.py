@@ -92,7 +92,7 @@ class Purge:
                 return name
             error = done["root"]["error"]["message"]
         self.error, unwrapped = error, re.sub(r"[\s│]+", "", error)
-        if "inputs are no longer in storage" in error:  # The SDK prints this in place of our message with the path.
+        if re.search("(in|out)puts are no longer in storage", error):  # The SDK prints this in place of our message.
             error = self._server.flyte("get", "io", arguments[0], check=False).text
             unwrapped = re.sub(r"[\s│]+", "", error)
         assert any(file in unwrapped for file in self.damaged), f"{name}: {error}\n{sorted(self.damaged)}"
