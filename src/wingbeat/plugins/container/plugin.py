@@ -129,8 +129,8 @@ class ContainerSpecs(Specs):
             raise PermanentPluginError(
                 "NoContainerEngine",
                 f"the container task {context.id} needs the image {template.image[:200]!r}, which this server cannot "
-                "run. Install Podman or Docker (not for --isolation sandbox), or describe the image with "
-                "flyte.Image.from_debian_base().with_... To use the host's programs instead, set the server option "
+                "run. Have Wingbeat build the image from flyte.Image.from_debian_base(), or install Podman or Docker "
+                "on a server without sandboxes. To use the host's programs instead, set the server option "
                 "--containers sandbox",
             )
         data = template.data_config
