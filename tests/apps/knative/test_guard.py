@@ -27,6 +27,7 @@ from wingbeat.apps.local.ports import free_port
 from wingbeat.apps.specs import revision
 from wingbeat.execution import Contract
 from wingbeat.plugins.common.references import expand
+from wingbeat.plugins.pod import PodSettings
 
 from .test_launch import FSERVE
 from .test_template import APP, container
@@ -55,11 +56,10 @@ Server((sys.argv[1], int(os.environ["PORT"])), Handler).serve_forever()
 
 @pytest.fixture
 def convert(make):
-    def convert(number=1, credential=0, **fields):
+    def convert(number=1, credential=0, expands=False, **fields):
         contract = Contract(endpoint="http://wingbeat:8090", apps_namespace="team", signing_key=b"key")
-        settings = make.settings(
-            contract=contract, cluster=Templates(TemplateSettings(secrets_webhook=True)), requires_auth=True
-        )
+        templates = Templates(TemplateSettings(secrets_webhook=True, pods=PodSettings(expand_references=expands)))
+        settings = make.settings(contract=contract, cluster=templates, requires_auth=True)
         spec = Spec(**{"container": container(), **fields})
         return revision(APP, spec, settings, label="web-shop-development", number=number, credential=credential)
 
@@ -110,11 +110,11 @@ class Pod:
         (folder / "fserve").write_text(FSERVE)
         (folder / "fserve").chmod(0o755)
 
-    def start(self, *, strict=True, security_context=None, **fields):
+    def start(self, *, strict=True, security_context=None, expands=False, **fields):
         """As Knative and the kubelet would."""
         protection = Protection(GUARD, strict=strict)
         own = container(ports=[ContainerPort(container_port=self.port)], **fields)
-        made = self._convert(container=own, security_context=security_context)
+        made = self._convert(container=own, security_context=security_context, expands=expands)
         secret, self.processes = protection.secret_values(protection.marked(made)), {}
         for each in written(made, None, protection)["spec"]["containers"]:
             env = {entry["name"]: entry.get("value") or secret.get(entry["name"], "") for entry in each["env"]}
@@ -199,7 +199,7 @@ def test_in_one_namespace_a_call_without_a_proof_names_no_user(pod):
         {"args": ["fserve", "--", "python3 server.py ::"]},
         {"args": ["fserve", "--", "python3 server.py 0.0.0.0 and-ipv6-only"]},
         {"command": ["python3", "server.py"], "args": ["0.0.0.0"]},
-        {"command": ["python3", "-m", "http.server", "$(PORT)"], "args": []},
+        {"command": ["python3", "-m", "http.server", "$(PORT)"], "args": [], "expands": True},
     ],
     ids=["any", "dual stack", "two sockets", "own command", "reference"],
 )
