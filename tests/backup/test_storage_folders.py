@@ -8,10 +8,11 @@ import pytest
 from tests.backup.conftest import FIXTURE
 from tests.backup.test_commands import repacked, through_a_link
 
-from wingbeat.backup import BackupError
+from wingbeat.backup import BackupError, create
 from wingbeat.backup.archive import members
 from wingbeat.backup.create import create_backup
 from wingbeat.backup.restore import restore_to
+from wingbeat.common import backup_lock
 from wingbeat.images import EnvironmentStore
 from wingbeat.server.local.folder import RESTORED_RECIPES
 from wingbeat.server.local.images import return_recipes
@@ -39,6 +40,21 @@ def slurm(tmp_path):
     restore_to(FIXTURE, tmp_path / "data", storage=tmp_path / "shared/storage")
     (tmp_path / "data/wingbeat.yaml").write_text(f"slurm_folder: {tmp_path}/shared")
     return settings_of(tmp_path / "data")
+
+
+def test_no_prune_can_start_while_a_backup_copies_the_files(slurm, tmp_path, monkeypatch):
+    add_files, refusals = create._add_files, []
+
+    def add_files_beside_a_prune(*arguments):
+        with pytest.raises(BlockingIOError) as refusal, backup_lock.for_prune(slurm.data_dir):
+            pass
+        refusals.append(refusal)
+        add_files(*arguments)
+
+    monkeypatch.setattr(create, "_add_files", add_files_beside_a_prune)
+    create_backup(slurm, tmp_path / "backup")
+    with backup_lock.for_prune(slurm.data_dir):
+        assert len(refusals) == 1
 
 
 @pytest.mark.parametrize("lost", ["nothing", "runs", "all"])
