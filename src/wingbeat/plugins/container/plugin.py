@@ -129,9 +129,9 @@ class ContainerSpecs(Specs):
             raise PermanentPluginError(
                 "NoContainerEngine",
                 f"the container task {context.id} needs the image {template.image[:200]!r}, which this server cannot "
-                "run. Have Wingbeat build the image from flyte.Image.from_debian_base(), or install Podman or Docker "
-                "on a server without sandboxes. To use the host's programs instead, set the server option "
-                "--containers sandbox",
+                "run. Have Wingbeat build the image from flyte.Image.from_debian_base(). On a server without "
+                "sandboxes, you can also install Podman or Docker, or set the server option --images apptainer. "
+                "To use the host's programs instead, set the server option --containers sandbox",
             )
         data = template.data_config
         command = await with_inputs(self._storage, context, [*spec.argv])
