@@ -135,6 +135,7 @@ class BackEnd:
             )
         self.machine._listener._request = lambda spec, hello: {}
         self.table = self.machine._table
+        self.machine.poller._poll = self._poll = mock.AsyncMock(side_effect=self.machine.poller._poll)
         await self.machine.start()
         return self
 
@@ -210,9 +211,10 @@ class BackEnd:
             await asyncio.sleep(0.005)
 
     async def polls(self, count=3):
-        """Waits for so many calls of squeue: long enough for whatever the back end was going to do."""
-        target = self.slurm.count("squeue") + count
-        await self.until(lambda: self.slurm.count("squeue") >= target)
+        """Waits until so many polls have begun: long enough for whatever the back end was going to do. Calls of squeue
+        are no measure of that, because the submitter makes some too."""
+        target = self._poll.call_count + count
+        await self.until(lambda: self._poll.call_count >= target)
 
     async def has(self, count):
         """Waits until Slurm has so many jobs, and checks that it stays at that."""

@@ -317,17 +317,23 @@ async def test_a_paused_run_gives_up_a_pending_job_that_has_a_slot_of_its_queue(
     jobs.slurm.room["main"] = 1
     await jobs.launch("pending", "queued")
     await jobs.has(1)
-    if by_user:
+    if by_user:  # No poll sees this hold before the pause.
         jobs.slurm.set(jobs.id("pending"), reason=HELD)
-        await jobs.polls()
     jobs.pause(pause)
-    await jobs.until(lambda: jobs.machine.budget.is_queued("queued"))  # A submission may still be on its way.
     node = Budget(Capacity(queues={"cpu": Queue(limit)}))
     node.follow(jobs.node)
     inner = mock.Mock(handle=mock.AsyncMock(return_value=Transition(phase=PluginPhase.WAITING_FOR_RESOURCES)))
-    for token in ("queued", "pending"):
-        context = mock.Mock(template=TaskTemplate(), state={"token": token}, paused="paused", queue="cpu/ada")
-        await OnSlurm(inner, jobs.machine, node).handle(context)
+
+    async def reconcile():
+        for token in ("queued", "pending"):
+            context = mock.Mock(template=TaskTemplate(), state={"token": token}, paused="paused", queue="cpu/ada")
+            await OnSlurm(inner, jobs.machine, node).handle(context)
+
+    await reconcile()
+    await jobs.polls()
+    # A submission may still be on its way.
+    await jobs.until(lambda: "queued" not in jobs.table.jobs or jobs.machine.budget.is_queued("queued"))
+    await reconcile()
     assert await jobs.machine.tokens() == ["pending"] * kept
     await jobs.until(lambda: jobs.slurm.reasons() == ({HELD: 1} if kept else {}))
 

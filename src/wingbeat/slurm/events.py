@@ -113,7 +113,7 @@ class Killed(Struct, frozen=True):
 
 
 class Withdrawn(Struct, frozen=True):
-    """Forget it if it has not been submitted or, with `from_slurm`, not started."""
+    """Forget it if it has not been submitted or, with `from_slurm`, if the server has held it."""
 
     from_slurm: bool
 

@@ -103,10 +103,8 @@ def _transition(job: JobState, event: Event) -> Step:
             return _set(replace(job, row=None), held=event is On.HELD), [Do.STORE, Do.NOTIFY]
         case On.EXCLUSIONS_LIFTED if job.pending:
             return _set(job, avoids_until=0.0), []
-        case on.Withdrawn(from_slurm) if phase is Phase.QUEUED or (from_slurm and job.pending):
-            # A new job would be free of someone else's hold.
-            if not (job.row and job.row.held and not record.held):
-                return _then(_recall(job), _forget(job))
+        case on.Withdrawn(from_slurm) if phase is Phase.QUEUED or (from_slurm and job.pending and record.held):
+            return _then(_recall(job), _forget(job))
         case on.Stored(stored, error):
             return _stored(job, stored, error)
         case on.Greeted(hello, now):

@@ -153,8 +153,9 @@ class SlurmMachine:
         return state.status(notes, f"{self.site.address}:{self._records.identity.port}")
 
     def withdraw(self, token: str, *, from_slurm: bool) -> None:
-        """Forget a launch that has not been submitted or, with `from_slurm`, not started. It may be launched again.
-        A job that someone else has held stays, since a new one would be free of that hold."""
+        """Forget a launch that has not been submitted or, with `from_slurm`, that the server has held. It may be
+        launched again. A new job would be free of someone else's hold, and only `Holds` has a listing that is recent
+        enough to rule one out."""
         if job := self._table.jobs.get(token):
             self._table.apply(job, Withdrawn(from_slurm))
 
