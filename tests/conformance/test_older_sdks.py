@@ -60,13 +60,11 @@ def test_what_an_older_sdk_deployed_keeps_its_sdk_and_the_servers_packages(start
     assert httpx.get(server.reader.ask("app", name="shop")["endpoint"], timeout=100).text == expected
 
 
-def test_without_an_index_an_older_task_runs_on_the_servers_sdk(server_with, sdk, tmp_path):
+def test_without_an_index_an_older_task_fails_instead_of_running_on_another_sdk(server_with, sdk, tmp_path):
     server = server_with("--unknown-images", "own", UV_OFFLINE="1", UV_CACHE_DIR=str(tmp_path))
-    run = submit(server, sdk(OLDER), "earlier.py", "main")
-    details = server.finish(run)
-    assert details["outputs"] == [[f"{flyte.version()} 3 True"] * 2], details["root"]
-    assert f"its own flyte {OLDER} could not be installed" in str(details["root"])
-    assert (server.data / "server.log").read_text().count("building an environment") == 1
+    error = server.finish(submit(server, sdk(OLDER), "earlier.py", "main"))["root"]["error"]
+    assert error["code"] == "ImageBuildFailed"
+    assert f"flyte {OLDER}" in error["message"] and f"again with flyte {flyte.version()}" in error["message"]
 
 
 def test_a_task_keeps_its_newer_sdk_in_an_image_with_an_older_one(start_server):

@@ -138,26 +138,23 @@ async def test_different_environments_are_built_beside_each_other_up_to_a_number
     assert len(played.machine.launched) == 3
 
 
-async def after_a_failed_overlay(played: Played, root: Path, sdk: str):
-    """Returns a function that asks again where a task with the default image of that SDK runs."""
+@pytest.mark.parametrize(
+    ("image", "sdk"),
+    [
+        ("ghcr.io/flyteorg/flyte:py3.11-v2.9.0", "2.9.0"),
+        ("ghcr.io/flyteorg/flyte:py3.11-v2.100.0", "2.100.0"),
+        ("", "2.9.0"),
+    ],
+)
+async def test_a_task_whose_sdk_cannot_be_installed_fails_and_the_next_tries_again(played, tmp_path, image, sdk):
     here = Here(interpreter="/server/bin/python", python="3.11", sdk="2.12.1")
     jobs = SimpleNamespace(overlay=lambda overlay: job(failure="no index"))
-    places = environments.Environments(EnvironmentStore(root), here, played.builds, jobs, private={})
-    template = TaskTemplate(container=Container(image=f"ghcr.io/flyteorg/flyte:py3.11-v{sdk}"))
+    places = environments.Environments(EnvironmentStore(tmp_path), here, played.builds, jobs, private={})
+    runtime = {"type": "FLYTE_SDK", "flavor": "python", "version": sdk}
+    template = TaskTemplate(container=Container(image=image), metadata={"runtime": runtime})
     played.machine.end.set()
     assert isinstance(await places.find(action("a"), template, "token"), Pending)
     await played.until_woken(1)
-    return lambda: places.find(action("a"), template, "token")
-
-
-async def test_an_older_sdk_that_cannot_be_installed_is_retried_without_delaying_tasks(played, tmp_path, monkeypatch):
-    find = await after_a_failed_overlay(played, tmp_path, "2.9.0")
-    assert ((await find()).interpreter, played.builds.started) == ("/server/bin/python", 1)
-    monkeypatch.setattr(environments, "RETRY_OVERLAY_SECONDS", -1)
-    assert ((await find()).interpreter, played.builds.started) == ("/server/bin/python", 2)
-
-
-async def test_a_default_image_with_a_newer_sdk_that_cannot_be_installed_fails(played, tmp_path):
-    find = await after_a_failed_overlay(played, tmp_path, "2.100.0")
-    with pytest.raises(PermanentPluginError, match="no index"):
-        await find()
+    with pytest.raises(PermanentPluginError, match=r"(?s)no index.*again with flyte 2\.12\.1"):
+        await places.find(action("a"), template, "token")
+    assert isinstance(await places.find(action("b"), template, "token"), Pending)

@@ -47,7 +47,6 @@ from wingbeat.images.resolve import (
     Own,
     Refused,
     Rule,
-    is_newer,
     resolve,
     same_minor,
     sdk_too_old,
@@ -65,7 +64,6 @@ from wingbeat.resources.dependencies import Dependencies
 from wingbeat.sdk.runtime.working_copy import SHARED_PYTHON_VARIABLE
 from wingbeat.sdk.text import advice
 
-RETRY_OVERLAY_SECONDS = 600.0
 """Between attempts to build an overlay. Tasks do not wait for any but the first."""
 _PYTHON_TASK_TYPES = frozenset({*ProcessPlugin.task_types, *frameworks.TASK_TYPES, frameworks.CLUSTERED})
 """Other types, such as container tasks and those of connectors, make their own use of their image."""
@@ -243,8 +241,7 @@ class Environments:
                 variables={SHARED_PYTHON_VARIABLE: "1"},
                 reason=f"image {image}: it runs in the server's own Python {here.python} ({here.interpreter})",
             )
-            required = is_newer(rule.sdk, here.sdk)
-            return await self._with_sdk(own, here.python, here.sdk, rule.sdk, id, token, required=required)
+            return await self._with_sdk(own, here.python, here.sdk, rule.sdk, id, token)
         if isinstance(rule, Refused):
             raise PermanentPluginError("ImageRefused", rule.message)
         if isinstance(rule, Foreign) and self._prebuilt is not None:
@@ -284,10 +281,9 @@ class Environments:
         return isinstance(rule, Base) and rule.python == self._here.python
 
     async def _with_sdk(
-        self, place: Place, python: str, has: str, wanted: str, id: ActionId, token: str, *, required: bool = False
+        self, place: Place, python: str, has: str, wanted: str, id: ActionId, token: str
     ) -> Place | Pending:
-        """`place`, whose SDK is `has`, with the SDK `wanted`. If that cannot be installed and is not `required`, the
-        task runs on the SDK that is there: a host without a package index must keep its schedules."""
+        """`place`, whose SDK is `has`, with the SDK `wanted`. Raises PermanentPluginError if its build failed."""
         if same_minor(wanted, has):
             return place
         overlay = Overlay(place.interpreter, python, wanted)
@@ -299,18 +295,8 @@ class Environments:
                 reason=f"{place.reason}, with its own flyte {wanted} from environment {found.digest[:12]}",
             )
         job = await asyncio.to_thread(self._jobs.overlay, overlay)
-        if required:
-            self._builds.check(job, id)
-        failure, age = self._builds.last_failure(job.key)
-        if required or not failure:
-            return self._builds.pending(job, id)
-        if age > RETRY_OVERLAY_SECONDS:
-            self._builds.start(job, None)
-        return msgspec.structs.replace(
-            place,
-            reason=f"{place.reason}, on flyte {has} because its own flyte {wanted} could not be installed; see "
-            f"{self._builds.log_path(job.key)}",
-        )
+        self._builds.check(job, id, advice=f"Retry once it can be installed, or run or deploy again with flyte {has}.")
+        return self._builds.pending(job, id)
 
     async def release(self, token: str) -> None:
         if self._store.leased:

@@ -7,7 +7,6 @@ there is (a build that goes on holds a lock, one that is done has left the envir
 from __future__ import annotations
 
 import asyncio
-import time
 import uuid
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -81,7 +80,6 @@ class OnDemand:
         self._running: dict[str, asyncio.Task[None]] = {}
         self._waiters: dict[str, set[ActionId]] = {}
         self._failures: dict[str, tuple[str, set[ActionId]]] = {}
-        self._last_failures: dict[str, tuple[str, float]] = {}
         self.started = 0
 
     def log_path(self, key: str) -> Path:
@@ -97,26 +95,20 @@ class OnDemand:
             del self._failures[key]
         return message
 
-    def last_failure(self, key: str) -> tuple[str, float]:
-        """Why the last finished build failed, and how many seconds ago. The reason is empty if it did not."""
-        message, at = self._last_failures.get(key, ("", 0.0))
-        return message, time.monotonic() - at
-
-    def check(self, job: Job, waiter: ActionId) -> None:
+    def check(self, job: Job, waiter: ActionId, *, advice: str = "") -> None:
         """Raises PermanentPluginError if the build that this action waited for has failed."""
         if failure := self.failure(job.key, waiter):
-            message = f"{job.title} could not be {job.verb}: {failure}\nFull log: {self.log_path(job.key)}"
-            raise PermanentPluginError(job.code, message)
+            lines = (f"{job.title} could not be {job.verb}: {failure}", advice, f"Full log: {self.log_path(job.key)}")
+            raise PermanentPluginError(job.code, "\n".join(filter(None, lines)))
 
     def pending(self, job: Job, waiter: ActionId) -> Pending:
         """`start`, and what the action shows meanwhile."""
         self.start(job, waiter)
         return Pending(f"{job.title} is being {job.verb}; its log: {self.log_path(job.key)}")
 
-    def start(self, job: Job, waiter: ActionId | None) -> None:
+    def start(self, job: Job, waiter: ActionId) -> None:
         """Build, unless it is being built already; the waiter is woken at the end."""
-        if waiter is not None:
-            self._waiters.setdefault(job.key, set()).add(waiter)
+        self._waiters.setdefault(job.key, set()).add(waiter)
         if job.key not in self._running:
             self.started += 1
             self._failures.pop(job.key, None)
@@ -135,11 +127,8 @@ class OnDemand:
         waiters = self._waiters.pop(job.key, set())
         if failure:
             log.warning("an environment could not be built", build=job.title, error=failure)
-            self._last_failures[job.key] = (failure, time.monotonic())
-            if waiters:
-                self._failures[job.key] = (failure, set(waiters))
+            self._failures[job.key] = (failure, set(waiters))
         else:
-            self._last_failures.pop(job.key, None)
             log.info("an environment was built", build=job.title)
         for waiter in waiters:
             self._requeue(waiter)

@@ -155,9 +155,3 @@ def same_minor(theirs: str, ours: str) -> bool:
     """Whether two versions of the SDK agree in what they write into tasks. True where one of them is unknown."""
     a, b = _MINOR.match(theirs), _MINOR.match(ours)
     return a is None or b is None or a.groups() == b.groups()
-
-
-def is_newer(theirs: str, ours: str) -> bool:
-    """Whether `theirs` is a later minor version. False where one of them is unknown."""
-    a, b = _MINOR.match(theirs), _MINOR.match(ours)
-    return a is not None and b is not None and [*map(int, a.groups())] > [*map(int, b.groups())]
