@@ -262,6 +262,12 @@ REFUSED = {
     ),
     "a volume": Spec(pod=pod(volumeMounts=[{"name": "v", "mountPath": "/v"}])),
     "a variable from the cluster": Spec(pod=pod(env=[{"name": "A", "valueFrom": {"fieldRef": {}}}])),
+    "the variables of a ConfigMap": Spec(pod=pod(envFrom=[{"configMapRef": {"name": "prices"}}])),
+    "a working directory": Spec(pod=pod(workingDir="/models")),
+    "a start hook": Spec(pod=pod(lifecycle={"postStart": {"exec": {"command": ["migrate"]}}})),
+    "an isolating runtime": Spec(
+        pod=K8sPod(pod_spec={"containers": [{"name": "app", "command": ["x"]}], "runtimeClassName": "gvisor"})
+    ),
 }
 
 

@@ -16,6 +16,11 @@ def test_variables_are_expanded_and_overridden_as_in_kubernetes():
     assert {each.key: each.value for each in pod({"env": env}).container.env} == {"A": "", "B": "1 $(A) $(C)"}
 
 
+def test_the_runtime_class_for_gpus_is_ignored():
+    read = pod({}, runtimeClassName="nvidia")
+    assert (read.refused, read.ignored) == ([], ["runtimeClassName"])
+
+
 def test_placement_and_shared_memory_are_reported_as_ignored():
     mounts = [{"name": "shm", "mountPath": "/dev/shm"}]
     read = pod({"volumeMounts": mounts}, volumes=[{"name": "shm", "emptyDir": {}}], tolerations=[{"key": "gpu"}])
@@ -27,6 +32,7 @@ def test_placement_and_shared_memory_are_reported_as_ignored():
     [
         ({}, {"containers": [{"name": "db"}, {"name": "main"}]}, "sidecar 'db'"),
         ({}, {"initContainers": [{"name": "fetch"}]}, "init container 'fetch'"),
+        ({}, {"runtimeClassName": "gvisor"}, "runtimeClassName"),
         ({"volumeMounts": [{"name": "models", "mountPath": "/m"}]}, {}, "volume 'models' at /m"),
         ({"env": [{"name": "KEY", "valueFrom": {"secretKeyRef": {}}}]}, {}, "secretKeyRef of variable KEY"),
         ({"envFrom": [{"configMapRef": {}}]}, {}, "envFrom"),

@@ -26,6 +26,7 @@ from wingbeat.apps.settings import ANY, AppSettings
 from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.execution import ADDRESS_VARIABLES, app_environment, render
 from wingbeat.machine import impossible
+from wingbeat.plugins.attempt.pods import read_pod
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.common.secrets import placement
 from wingbeat.resources import normalize_org
@@ -329,27 +330,13 @@ def _pod_container(app: AppId, pod: Any, *, on_cluster: bool) -> _Container:
     chosen = next((c for c in containers if c.get("name") == wanted), None)
     if chosen is None:
         raise InvalidRequest(f"the pod template of the app {app.name!r} has no container named {wanted!r}")
-    others = [str(c.get("name")) for c in (*containers, *(body.get("initContainers") or [])) if c is not chosen]
-    if others and not on_cluster:
+    if not on_cluster and (refused := read_pod({"podSpec": body}, wanted).refused):
         raise Unsupported(
-            f"the pod template of the app {app.name!r} has sidecar containers ({', '.join(others)}); on one machine "
-            "an app is one process: deploy them as separate apps"
+            f"the pod template of the app {app.name!r} needs Kubernetes for: {', '.join(refused)}. Remove these from "
+            "the template: flyte.Secret provides secrets, and a sidecar can be a separate app"
         )
-    if chosen.get("volumeMounts") and not on_cluster:
-        raise Unsupported(
-            f"the pod template of the app {app.name!r} mounts volumes, which are not supported on one machine; use "
-            "local folders instead"
-        )
-    variables = {}
-    for pair in chosen.get("env") or []:
-        if "valueFrom" in pair and on_cluster:
-            continue
-        if "valueFrom" in pair:
-            raise Unsupported(
-                f"the environment variable {pair.get('name')!r} of the app {app.name!r} comes from the cluster "
-                "(valueFrom); give it a value, or use secrets=flyte.Secret(...)"
-            )
-        variables[str(pair.get("name", ""))] = str(pair.get("value", ""))
+    given = (pair for pair in chosen.get("env") or [] if "valueFrom" not in pair)
+    variables = {str(pair.get("name", "")): str(pair.get("value", "")) for pair in given}
     asked = chosen.get("resources") or {}
     resources = {**(asked.get("requests") or {}), **(asked.get("limits") or {})}
     ready, alive = ((chosen.get(name) or {}).get("httpGet") or {} for name in ("readinessProbe", "livenessProbe"))

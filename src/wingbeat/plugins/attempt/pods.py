@@ -1,6 +1,6 @@
 """A pod template on one machine: its primary container becomes the task's process.
 
-Fields that supply data, services or devices to the task are refused. The others (placement, metadata, privileges)
+Fields that supply data, services, devices or isolation are refused. The others (placement, metadata, privileges)
 are ignored and reported.
 """
 
@@ -18,6 +18,8 @@ from wingbeat.plugins.protocol import PermanentPluginError
 
 _APPLIED = ("name", "image", "command", "args", "env", "resources", "volumeMounts", "containers", "initContainers")
 _REFUSED = ("envFrom", "workingDir", "lifecycle", "volumeDevices", "hostAliases", "dnsConfig", "resourceClaims")
+_GPU_RUNTIME = "nvidia"
+"""The runtime class that only makes GPUs available. Any other may isolate the pod, as gVisor and Kata do."""
 _SCRATCH = ("/dev/shm", "/tmp")
 """An `emptyDir` at these paths only provides space, which the machine has there."""
 _RESOURCES = {"cpu": Resources.CPU, "memory": Resources.MEMORY, "gpu": Resources.GPU, "nvidia.com/gpu": Resources.GPU}
@@ -78,7 +80,8 @@ def read_pod(given: dict[str, Any], primary_name: str = "") -> Pod:
     pod.refused += [f"init container {each.get('name')!r}" for each in spec.get("initContainers", ())]
     for field, value in sorted({**given.get("metadata", {}), **spec, **primary}.items()):
         if field not in _APPLIED and value not in (None, "", [], {}):
-            (pod.refused if field in _REFUSED else pod.ignored).append(field)
+            isolates = field == "runtimeClassName" and value != _GPU_RUNTIME
+            (pod.refused if field in _REFUSED or isolates else pod.ignored).append(field)
     empty = {volume.get("name") for volume in spec.get("volumes", ()) if "emptyDir" in volume}
     for mount in primary.get("volumeMounts", ()):
         name, path = mount.get("name"), mount.get("mountPath", "")
