@@ -21,6 +21,10 @@ def bill() -> int:
     return 100 * rate.RATE
 """
 RATE = "import pathlib\nRATE = {} * int(pathlib.Path(__file__).with_name('factor.txt').read_text())\n"
+UNRECORDABLE = (
+    "import flyte._internal.runtime.taskrunner as runner; "
+    "runner.convert_and_run = (lambda run: lambda *args, **kwargs: run(*args, **kwargs))(runner.convert_and_run)\n"
+)
 
 
 @pytest.fixture(scope="module")
@@ -54,6 +58,10 @@ def project(installed):
 
 @pytest.fixture
 def own_server(start_server, installed):
+    return started(start_server, installed)
+
+
+def started(start_server, installed):
     server = start_server("--python", str(installed / "venv/bin/python"))
     # The SDK follows imports itself if it finds `ruff`.
     (ruff := server.home / "bin/ruff").parent.mkdir()
@@ -75,6 +83,18 @@ def deployed(server, folder, name, package, top=""):
 @pytest.mark.parametrize("top", ["", "import triage\n"], ids=["not loaded", "loaded"])
 def test_a_deployment_has_the_modules_that_its_tasks_import_later(own_server, project, top):
     assert deployed(own_server, project, "inside", "triage", top)["outputs"] == [300]
+
+
+def test_the_check_holds_on_an_sdk_whose_dependencies_cannot_be_recorded(start_server, installed, project):
+    (site,) = installed.glob("venv/lib/python3*/site-packages")
+    (change := site / "zz_change.pth").write_text(UNRECORDABLE)
+    try:
+        server = started(start_server, installed)
+        details = deployed(server, project / "flows", "unrecorded", "triage")
+    finally:
+        change.unlink()
+    assert details["root"]["error"]["code"] == "WorkingCopyImported", details
+    assert not list(server.data.rglob("dependencies.json"))
 
 
 def test_a_deployment_that_lacks_its_package_fails_but_a_run_and_another_library_work(own_server, project):

@@ -167,14 +167,16 @@ def _saving_first(original: Callable[..., Any]) -> Callable[..., Any]:
 
 def install() -> None:
     """After the replay hooks, so that the record is stored before their journal."""
-    if unmet(NEEDS):
+    if unmet((RUN_TASK,)):  # The guard against termination refuses every task then.
         return
     import_module("flyte._bin.runtime")  # Its parser reads the run's variables, and must count as the SDK's library.
     hide_searches()  # In a fresh interpreter. A fork of the zygote does it when it starts.
     IMPORTS.install()
+    replace(RUN_TASK, guarding)
+    if unmet(NEEDS):
+        return
     install_reads()
     replace(_RUN, _recording)
-    replace(RUN_TASK, guarding)
     for need in _STEPS:
         replace(need, _saving_first)
     if not unmet((_START_CONDITION,)):  # Older SDKs have no conditions.

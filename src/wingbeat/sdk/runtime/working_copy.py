@@ -64,6 +64,7 @@ def guarding(original: Callable[..., Any]) -> Callable[..., Any]:
 
     async def run_task(tctx: Any, controller: Any, task: Any, *args: Any, **kwargs: Any) -> Any:
         if SHARED_PYTHON_VARIABLE in os.environ and tctx.mode == "remote":
+            IMPORTS.start()
             check = functools.partial(_check, tctx, task)
             try:
                 for path in IMPORTS.outside_files():
