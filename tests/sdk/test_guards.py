@@ -10,11 +10,12 @@ from wingbeat.sdk.guards import GUARDED_CALLS
 from wingbeat.sdk.needs import unmet
 
 CHANGE = """
-import asyncio, pathlib, flyte, flyte.app, flyte.io, flyte.remote
+import asyncio, pathlib, flyte, flyte.app, flyte.io, flyte.remote, flyte.types
 import {module} as changed
 {change}
 flyte.init()
 """
+ENCODE = "asyncio.run(flyte.types.TypeEngine.to_literal({0}, {1}, flyte.types.TypeEngine.to_literal_type({1})))"
 GUARDS = {  # The change to the SDK, a call that it makes unsafe, and one that must still work.
     "client directory uploads": (
         ("flyte.remote._data", "del changed._upload_single_file"),
@@ -25,6 +26,11 @@ GUARDS = {  # The change to the SDK, a call that it makes unsafe, and one that m
         ("flyte.storage._storage", "changed.put = None"),
         "flyte.io.Dir.from_local_sync('.')",
         "flyte.io.Dir.from_existing_remote('s3://bucket/a')",
+    ),
+    "pandas frames as they were sent": (
+        ("flyte.io._dataframe.basic_dfs", "changed.PandasToParquetEncodingHandler.encode = lambda self, frame: None"),
+        "import pandas; " + ENCODE.format("pandas.DataFrame({'a': [1]})", "pandas.DataFrame"),
+        ENCODE.format("1", "int"),
     ),
     "links in code bundles": (
         ("flyte._code_bundle._packaging", "del changed.ls_relative_files"),

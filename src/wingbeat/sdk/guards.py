@@ -43,6 +43,7 @@ GUARDED_CALLS = {
     "secret masking": ("flyte:trace",),  # In a pod. Elsewhere, a task with secrets is refused.
     "queues of deployed tasks": ("flyte.remote:TaskDetails.override(queue)",),
     "values as they were sent": ("flyte.types:TypeEngine.to_literal",),
+    "pandas frames as they were sent": ("flyte.io.extend:DataFrameTransformerEngine.encode",),
     # Only in a task that has been relaunched or retried:
     "replay": _TASKS_AND_TRACES,
     "replay of calls in threads": _TASKS_AND_TRACES,

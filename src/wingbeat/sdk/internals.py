@@ -98,6 +98,7 @@ FEATURES = {
     "reusable environments": Feature(NEEDS, "their tasks fail", required=True),
     PATHS: Feature((PATHS_NEED,), "tasks are refused new files and folders"),
     values.FEATURE: Feature(values.NEEDS, "inputs and outputs are refused"),
+    values.FRAMES_FEATURE: Feature(values.FRAMES_NEEDS, "data frames are refused as inputs and outputs"),
     "replay": Feature(REPLAY_NEEDS, "a task that is relaunched is refused its calls of tasks and traces"),
     **{name: Feature(part.needs, part.without) for name, part in OPTIONAL_REPLAY.items()},
     "suspension": Feature(SUSPENSION_NEEDS, "tasks with `WINGBEAT_SUSPEND_AFTER` keep their process while they wait"),

@@ -9,6 +9,7 @@ import inspect
 import sys
 from collections.abc import Callable
 from importlib import import_module
+from importlib.util import find_spec
 from typing import Any
 
 from ..guards import install_or_refuse
@@ -42,6 +43,8 @@ _TRACE_INPUTS = {
 }
 _FRAMES = "flyte.io._dataframe.basic_dfs"
 _FRAME_WRITER = f"async {_FRAMES}:PandasToParquetEncodingHandler.encode(self,dataframe)"
+FRAMES_FEATURE = "pandas frames as they were sent"
+FRAMES_NEEDS = (_FRAME_WRITER,)
 _is_unchecked: contextvars.ContextVar[bool] = contextvars.ContextVar("wingbeat_is_unchecked", default=False)
 """Inside a value whose whole is checked."""
 _is_trace_input: contextvars.ContextVar[bool] = contextvars.ContextVar("wingbeat_is_trace_input", default=False)
@@ -193,8 +196,7 @@ def _leave_trace_inputs(need: str) -> None:
 
 
 def _check_frames() -> None:
-    if not unmet((_FRAME_WRITER,)):
-        replace_coroutine(_FRAME_WRITER, _write_frame)
+    install_or_refuse(FRAMES_FEATURE, FRAMES_NEEDS, lambda: replace_coroutine(_FRAME_WRITER, _write_frame))
 
 
 def install() -> None:
@@ -210,7 +212,10 @@ def install() -> None:
         replace(_MODEL_IN_WRAPPER, _keeping_aliases)
     if not unmet((_WRAPPER_READER,)):
         replace_coroutine(_WRAPPER_READER, _read_models)
-    after_import(_FRAMES, _check_frames)
+    if _FRAMES in sys.modules or find_spec(_FRAMES):
+        after_import(_FRAMES, _check_frames)
+    else:  # The SDK has moved its encoders, so that import would never come.
+        _check_frames()
     for module, controller in _TRACE_INPUTS.items():
         after_import(module, functools.partial(_leave_trace_inputs, f"async {module}:{controller}.get_action_outputs"))
 
