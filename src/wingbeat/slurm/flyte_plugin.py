@@ -66,7 +66,18 @@ class Config(msgspec.Struct):
         """The script's leading `#SBATCH` lines, overridden by the configuration. Raises ValueError."""
         fields = {name.removesuffix("_limit").replace("_", "-"): value for name, value in self.sbatch.items()}
         given = {name: _option_value(value) for name, value in (fields | self.sbatch_options).items()}
-        return sbatch.merge(sbatch.parse_script(self.text), sbatch.checked(given))
+        options = sbatch.merge(sbatch.parse_script(self.text), sbatch.checked(given))
+        if "singleton" in (options.get("dependency") or "") and sbatch.owned_value(self.text, "job-name"):
+            raise ValueError("--dependency=singleton needs its --job-name, which Wingbeat sets; use a queue's limit")
+        return options
+
+    def entering(self) -> list[str]:
+        """The commands that apply the script's `--chdir` and `--job-name`. As with Flyte's connector, it is submitted
+        from the user's home folder. Raises ValueError."""
+        folder, name = (sbatch.owned_value(self.text, option) for option in ("chdir", "job-name"))
+        home = "" if folder.startswith("/") else "~/"
+        change = f"cd {home}{shlex.quote(folder)} || exit" if folder else "cd"
+        return [change, f"export SLURM_JOB_NAME={shlex.quote(name)}"] if name else [change]
 
     @property
     def setup(self) -> list[str]:
@@ -123,6 +134,7 @@ def config_of(template: Any) -> Config | None:
     try:
         config = msgspec.convert(MessageToDict(template.custom), Config)
         config.options()
+        config.entering()
         if template.type == BATCH_SCRIPT and not 0 < len(config.text.strip().encode()) <= MAX_SCRIPT_BYTES:
             raise ValueError(f"its script must have between 1 and {MAX_SCRIPT_BYTES} bytes")
     except (msgspec.ValidationError, ValueError) as error:
@@ -203,15 +215,15 @@ def with_command(context: TaskExecutionContext) -> TaskExecutionContext:
 async def script_launch(
     storage: Storage, context: TaskExecutionContext, config: Config, spec: LaunchSpec
 ) -> LaunchSpec:
-    """Runs the script below the runner of container tasks, which stores its files as the outputs. As with Flyte's
-    connector, it starts in the user's home folder. Raises PermanentPluginError."""
+    """Runs the script below the runner of container tasks, which stores its files as the outputs.
+    Raises PermanentPluginError."""
     if config.output_upload == "job" and config.outputs and not context.paths.raw_data.startswith("/"):
         raise _invalid(context.template, 'output_upload="job" needs a storage folder; remove it: no size limit applies')
     inputs = Inputs.FromString(await storage.get(context.input_uri, limit=MOST_INPUT_BYTES))
     variables = {_variable("INPUT", each.name): _input_text(context, each.name, each.value) for each in inputs.literals}
     exports = (f'export {_variable("OUTPUT", name)}="$1"/{shlex.quote(name)}' for name in config.outputs)
     flags = "".join(f"set -{flag}; " for flag in config.shell_flags if flag in "aefuvx")
-    prepare = f'eval "${SHELL_VARIABLE}"; unset {SHELL_VARIABLE}; cd'
+    prepare = "; ".join([f'eval "${SHELL_VARIABLE}"', f"unset {SHELL_VARIABLE}", *config.entering()])
     run = f'{prepare}; eval "set --; unset {_SCRIPT_VARIABLE}; {flags}${_SCRIPT_VARIABLE}"'
     request = {
         **data_request(context, context.template.container.data_config),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from wingbeat.common.text import refuse_lookalikes
 from wingbeat.slurm import syntax
@@ -15,7 +15,9 @@ Options = dict[str, str | None]
 
 PLACEHOLDERS = ("cpus", "memory", "memory_per_cpu", "gpus")
 OWNED = ("job-name", "output", "error", "chdir")
-"""Set by the server. A batch script's own are dropped."""
+"""Set by the server. A batch script's own are not passed to sbatch."""
+_CHDIR = ("ch", "chd", "chdi", "workdir")
+"""Its abbreviations, and its name in older versions of Slurm."""
 _UNSUPPORTED = ("array", "clusters", "wrap", "uid", "gid", "input", "parsable", "quiet", "test-only", "wait")
 _SHORT = {
     "A": "account",
@@ -84,8 +86,21 @@ def parse(text: str, *, dropped: Iterable[str] = (), warn: syntax.Report = _igno
 
 def parse_script(script: str, warn: syntax.Report = _ignore) -> Options:
     """A batch script's options, without the `OWNED` ones. `warn` gets what sbatch would skip. Raises ValueError."""
-    lines = (_pairs(syntax.split(line, warn, warn)) for line in syntax.header(script, warn))
+    lines = _directives(script, warn)
     return merge(*(checked({name: value for name, value in line if name not in OWNED}) for line in lines))
+
+
+def owned_value(script: str, option: str) -> str:
+    """A batch script's last value for one of `OWNED`; empty if it has none. Raises ValueError."""
+    values = [value for line in _directives(script, _ignore) for name, value in line if name == option]
+    if None in values:
+        raise ValueError(f"--{option} needs a value; write --{option}=VALUE")
+    return (values[-1] or "") if values else ""
+
+
+def _directives(script: str, warn: syntax.Report) -> Iterator[list[tuple[str, str | None]]]:
+    for line in syntax.header(script, warn):
+        yield [("chdir" if name in _CHDIR else name, value) for name, value in _pairs(syntax.split(line, warn, warn))]
 
 
 def _pairs(given: Iterable[str | None], advice: str = "") -> list[tuple[str, str | None]]:
