@@ -20,7 +20,7 @@ from wingbeat.machine import LaunchSpec
 from wingbeat.machine.system.accounts import other_users
 from wingbeat.machine.system.port_guard import EXPOSED_VARIABLE
 from wingbeat.network.certificates import self_signed
-from wingbeat.plugins.attempt.pods import Pod, read_pod
+from wingbeat.plugins.attempt.pods import Pod, pod_of, read_pod
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.process.frameworks import ranks as launcher
 from wingbeat.plugins.protocol import PermanentPluginError
@@ -33,6 +33,11 @@ MAX_WORKERS = max(16, os.cpu_count() or 1)
 NAMED_USERS = 3
 _SPARK_CLUSTER = ("spark.master", "spark.submit.deployMode", "spark.kubernetes.", "spark.dynamicAllocation.")
 _SPARK_DRIVER_ENV = "spark.kubernetes.driverEnv."
+_SPARK_IMAGE = re.compile(r"spark\.kubernetes\.(\w+\.)?container\.image")
+_SPARK_POD_CONTENTS = re.compile(
+    r"spark\.kubernetes\.\w+\.(volumes\.(?!\w+\.spark-local-dir-)|secrets\.|secretKeyRef\.|podTemplateFile)"
+)
+"""A volume with the name `spark-local-dir-*` only provides scratch space."""
 _JVM_OVERHEAD = 384
 """MiB beyond the heap: the least that Spark itself requests."""
 
@@ -53,7 +58,10 @@ class LocalJob(msgspec.Struct, kw_only=True):
     env: dict[str, str] = {}
     pods: list[Pod] = []
     """Pod templates of the job's roles."""
+    images: list[str] = []
+    """Those that its roles name outside `pods`."""
     ignored: list[str] = []
+    refused: list[str] = []
     worker_gpus: int = 0
     replicas: int = 0
     """The number of pods, if all have the task's own resources. Otherwise the job's total memory is unknown."""
@@ -116,7 +124,14 @@ def local_job(template: Any, *, allocated: bool = False) -> LocalJob | None:
     job.allocated = allocated
     for pod in job.pods:
         pod.check(template.id.name)
-        job.ignored += [*pod.ignored, *([f"image {pod.container.image}"] if pod.container.image else [])]
+        job.ignored += pod.ignored
+    images = {*job.images, *(pod.container.image for pod in job.pods)} - {"", pod_of(template).container.image}
+    if refused := [*job.refused, *(f"image {image}" for image in sorted(images))]:
+        raise PermanentPluginError(
+            "BadTaskSpecification",
+            f"the {template.type} configuration of task {template.id.name} needs Kubernetes for: {', '.join(refused)}. "
+            "Here, workers have the task's own image, files and secrets; remove these from its plugin_config",
+        )
     if template.HasField("reuse_policy"):
         job.ignored.append("the reuse policy")
     return job
@@ -136,7 +151,7 @@ def _dask(custom: dict[str, Any], allocated: bool) -> LocalJob:
         framework="dask",
         summary=f"Dask runs on one machine, as a LocalCluster with {workers} of {declared} declared workers",
         options={"workers": workers},
-        ignored=[f"image {role['image']}" for role in (custom.get("scheduler", {}), group) if role.get("image")],
+        images=[role.get("image", "") for role in (custom.get("scheduler", {}), group)],
         worker_gpus=workers * int(amounts.get("GPU", 0)),
         workers=[Workers(workers, cpus, int(memory))] if allocated else [],
     )
@@ -190,6 +205,7 @@ def _spark(custom: dict[str, Any], allocated: bool) -> LocalJob:
     env = {
         name.removeprefix(_SPARK_DRIVER_ENV): conf.pop(name) for name in [*conf] if name.startswith(_SPARK_DRIVER_ENV)
     }
+    images = [conf.pop(name) for name in [*conf] if _SPARK_IMAGE.fullmatch(name)]
     ignored = sorted(name for name in conf if name.startswith(_SPARK_CLUSTER))
     options = {name: value for name, value in conf.items() if name not in ignored}
     workers = []
@@ -206,7 +222,9 @@ def _spark(custom: dict[str, Any], allocated: bool) -> LocalJob:
         options={"conf": options},
         env=env,
         pods=[read_pod(custom[role]) for role in ("executorPod", "driverPod") if role in custom],
+        images=images,
         ignored=ignored,
+        refused=[name for name in ignored if _SPARK_POD_CONTENTS.match(name)],
         workers=workers,
     )
 
