@@ -97,7 +97,6 @@ def test_a_python_task_sees_its_image_and_not_the_host(server):
         "secrets": str([SECRET[::-1]] * 2),
         "child": "abab",
     }
-    assert "Apptainer cannot set these variables: dotted.name" in server.logs(done["run"])
     until(lambda: not list(server.data.glob("attempts/*/work/container")), 30, server.log_tail)
 
 

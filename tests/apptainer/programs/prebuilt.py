@@ -32,7 +32,7 @@ containers = [flyte.TaskEnvironment.from_task(task.name, task) for task in (ente
 inside = flyte.TaskEnvironment(
     "inside",
     image=flyte.Image.from_base(f"{REGISTRY}/flyte:1"),
-    env_vars=MODE | {"REPLACED": "new", "EMPTY": "", "dotted.name": "1"},
+    env_vars=MODE | {"REPLACED": "new", "EMPTY": ""},
     secrets=SECRETS,
 )
 driver = flyte.TaskEnvironment("driver", env_vars=MODE, depends_on=[*containers, inside])

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
+from wingbeat.plugins.container.apptainer_launcher import SETTABLE
 from wingbeat.plugins.container.confined import has_built_image
 from wingbeat.plugins.process import Pending, Place, Places
 from wingbeat.plugins.protocol import PermanentPluginError
@@ -59,14 +60,21 @@ def words(
     file: str,
     command: Sequence[str],
     *,
-    variables: Iterable[str],
+    variables: Sequence[str],
     literal: Mapping[str, str],
     volumes: Iterable[str],
     entrypoint: bool = False,
     options: Iterable[str] = (),
     socket: str = "",
 ) -> list[str]:
-    """`variables` are names, whose values are those of the launch. With `entrypoint`, `command` are its arguments."""
+    """`variables` are names, whose values are those of the launch. With `entrypoint`, `command` are its arguments.
+    Raises PermanentPluginError."""
+    if unsettable := [name for name in variables if not SETTABLE.fullmatch(name)]:
+        raise PermanentPluginError(
+            "BadTaskSpecification",
+            f"Apptainer cannot set the variables {', '.join(unsettable)}; give them names that a shell can set: "
+            "letters, digits and _, without a digit first, and not UID, EUID or GID",
+        )
     return [
         *(interpreter, "-IS", str(LAUNCHER), "run" if entrypoint else "exec"),
         *(f"--image={file}", f"--program={program()}"),

@@ -28,7 +28,7 @@ DEVICES = ("/dev/infiniband", "/dev/cxi[0-9]*", "/dev/hfi1_[0-9]*", "/dev/gdrdrv
 _FORWARDED = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2}
 _PREFIX = "APPTAINERENV_"
 """Only such a variable overrides the image's ENV."""
-_SETTABLE = re.compile(r"(?!(E?UID|GID)$)[A-Za-z_][A-Za-z0-9_]*")
+SETTABLE = re.compile(r"(?!(E?UID|GID)$)[A-Za-z_][A-Za-z0-9_]*")
 """Apptainer sets variables in a shell, and does not start with a name that the shell refuses."""
 _MARK = f"crlf{os.urandom(8).hex()}"
 """That shell reads CR LF as LF. So values have this between the two, until the script of `unmarking` removes it."""
@@ -96,7 +96,7 @@ def invocation(
     inside |= dict(word.partition("=")[::2] for word in given.env if "=" in word)
     home = inside.pop("HOME", "") or home_of(config)
     env = {name: value for name, value in environ.items() if name not in inside or name.startswith("WINGBEAT_")}
-    for name in filter(_SETTABLE.fullmatch, inside):
+    for name in filter(SETTABLE.fullmatch, inside):
         env[_PREFIX + name] = inside[name].replace("\r\n", f"\r{_MARK}\n")
     env["PATH"] = os.pathsep.join(filter(None, (os.path.dirname(given.program), environ.get("PATH"))))
     options = ["--userns", "--containall", "--no-eval", f"--overlay={folder}/overlay", f"--workdir={folder}"]
@@ -135,8 +135,6 @@ def main(argv: list[str]) -> int:
     given, folder = parse(argv), os.path.abspath("container")
     command, env = invocation(given, image_config(given.image), os.environ, folder)
     problem = f"the image {given.image} cannot be read; put it on a file system that the task's host can read"
-    if unset := [word for word in given.env if not _SETTABLE.fullmatch(word.partition("=")[0])]:
-        print(f"wingbeat: Apptainer cannot set these variables: {', '.join(unset)}", file=sys.stderr, flush=True)
     if os.access(given.image, os.R_OK):
         os.makedirs(f"{folder}/overlay", exist_ok=True)
         with open(f"{folder}/unmark.sh", "w") as file:
