@@ -110,7 +110,7 @@ def test_a_server_and_its_commands_leave_nothing_open(tmp_path, starts_processes
         server.stop()
 
 
-async def test_an_existing_database_and_its_copies_are_closed_but_keep_their_group(tmp_path, no_umask):
+async def test_an_existing_database_and_its_copies_are_closed(tmp_path, no_umask):
     path = tmp_path / "runs[1].db"
     await (await open_database(path)).close()
     assert mode(path) == 0o600
@@ -120,12 +120,12 @@ async def test_an_existing_database_and_its_copies_are_closed_but_keep_their_gro
         reader.execute("SELECT * FROM projects")
         await (await open_database(path)).close()
         found = {each.name.removeprefix(path.name): mode(each) for each in tmp_path.iterdir()}
-    assert found == dict.fromkeys(("", "-wal", "-shm", ".before-0002"), 0o640)
+    assert found == dict.fromkeys(("", "-wal", "-shm", ".before-0002"), 0o600)
 
 
-@pytest.mark.parametrize(("before", "after"), [(0o755, 0o750), (0o2775, 0o2770), (0o700, 0o700)])
+@pytest.mark.parametrize(("before", "after"), [(0o755, 0o700), (0o2775, 0o2700), (0o750, 0o750), (0o700, 0o700)])
 @pytest.mark.parametrize("setting", ["storage", "slurm_folder"])
-def test_an_existing_folder_keeps_only_its_group(tmp_path, setting, before, after):
+def test_only_a_folder_that_was_closed_to_others_keeps_its_group(tmp_path, setting, before, after):
     (folder := tmp_path / "folder").mkdir()
     (folder / "storage").mkdir()
     folder.chmod(before)
@@ -159,7 +159,7 @@ def test_another_users_folder_is_refused(tmp_path, reachable, monkeypatch, no_um
 def test_a_file_system_without_modes_is_refused_unless_a_parent_is_closed(tmp_path, reachable, monkeypatch, no_umask):
     (folder := tmp_path / "media/disk").mkdir(parents=True)
     monkeypatch.setattr(Path, "chmod", lambda path, mode: None)
-    with pytest.raises(OpenToOthers, match="umask=007"):
+    with pytest.raises(OpenToOthers, match="umask=077"):
         close_to_others(folder)
     os.chmod(folder.parent, 0o750)  # noqa: PTH101 (the other is replaced)
     close_to_others(folder)

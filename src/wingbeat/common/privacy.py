@@ -1,6 +1,6 @@
 """Keeps other users of the machine out of what Wingbeat writes outside the data folder, whatever the umask.
 
-The group's bits stay as they are: they are how an owner shares data.
+An owner shares data through the group's bits, on a path that is closed to others.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ def make_folder(path: Path, mode: int = FOLDER_MODE) -> None:
 
 
 def close_to_others(path: Path) -> None:
-    """Remove the access of others from an existing file or folder. Raises OpenToOthers, and other OSErrors."""
+    """Remove the access of others from an existing file or folder. If they had any, its group loses its access too,
+    since the mode shows no choice to share with that group. Raises OpenToOthers, and other OSErrors."""
     path = path.resolve()
     mode = stat.S_IMODE(path.stat().st_mode)
     if not mode & stat.S_IRWXO:
@@ -37,11 +38,11 @@ def close_to_others(path: Path) -> None:
         remedy = f"Choose a new path, or have its owner run: chmod o= {shlex.quote(str(path))}"
     else:
         with contextlib.suppress(OSError):
-            path.chmod(mode & ~stat.S_IRWXO)
+            path.chmod(mode & ~(stat.S_IRWXG | stat.S_IRWXO))
         if not path.stat().st_mode & stat.S_IRWXO:
             return
         problem = "its file system does not let that be changed"
-        remedy = "Choose another path, or mount it with umask=007"
+        remedy = "Choose another path, or mount it with umask=077"
     if all(parent.stat().st_mode & stat.S_IXOTH for parent in path.parents):
         raise OpenToOthers(f"{path} is open to all users of this machine, and {problem}. {remedy}")
 
