@@ -128,11 +128,11 @@ def slurm_template(image=DEFAULT, **container):
     return flyte_plugin.with_apptainer(Context(template)).template
 
 
-def test_options_for_pyxis_are_named_as_ignored():
-    template = slurm_template("alpine:3", workdir="/w", args=["--container-writable"])
+def test_flags_for_pyxis_that_hold_in_apptainer_are_accepted():
+    template = slurm_template("alpine:3", workdir="/w", args=["--container-writable", "--no-container-mount-home"])
     assert json.loads(template.config[apptainer.OPTIONS]) == ["--pwd=/w"]
     flyte_plugin.refuse_unapplied(template)
-    assert flyte_plugin.ignored_warning(template).endswith("not in Pyxis: ['--container-writable']")
+    assert flyte_plugin.ignored_warning(template) == ""
 
 
 def test_without_apptainer_a_container_image_is_refused_and_a_task_without_one_is_not():
@@ -147,6 +147,10 @@ def test_without_apptainer_a_container_image_is_refused_and_a_task_without_one_i
     ("image", "container", "named"),
     [
         (DEFAULT, {"mounts": ["/a:/b", "/c:/c"]}, "['the mount /a:/b']"),
+        (DEFAULT, {"mounts": ["/c:/c:ro"]}, "/c:/c:ro"),
+        (DEFAULT, {"args": ["--no-container-mount-home"]}, "--no-container-mount-home"),
+        (DEFAULT, {"args": ["--containall"], "runtime": "apptainer"}, "--containall"),
+        ("alpine:3", {"srun_args": ["--container-readonly"]}, "--container-readonly"),
         (DEFAULT, {"workdir": "/w"}, "container_workdir"),
         (DEFAULT, {"args": ["--bind", "/a:/b"], "runtime": "apptainer"}, "/a:/b"),
         ("alpine:3", {"args": ["--container-mounts=/a:/b"]}, "/a:/b"),
@@ -159,7 +163,14 @@ def test_a_container_setting_that_the_job_would_lack_is_refused(image, container
     assert named in refused.value.message
 
 
-def test_a_job_without_a_container_may_have_flags_and_mounts_at_their_own_path():
-    template = slurm_template(mounts=["/c:/c:ro", "/d"], args=["--nv"], srun_args=["--cpu-bind=none"])
+def test_a_job_without_a_container_may_have_gpu_flags_and_mounts_at_their_own_path():
+    template = slurm_template(mounts=["/c:/c:rw", "/d"], args=["--nv"], srun_args=["--cpu-bind=none"])
     flyte_plugin.refuse_unapplied(template)
-    assert flyte_plugin.ignored_warning(template).endswith("not in a container: ['--nv']")
+    assert flyte_plugin.ignored_warning(template) == ""
+
+
+def test_a_script_with_a_container_image_is_refused():
+    template = TaskTemplate(type="slurm_script")
+    template.custom.update({"script": "true", "container": {"image": "alpine:3"}})
+    with pytest.raises(PermanentPluginError, match=r"without.*container_image"):
+        flyte_plugin.refuse_unapplied(template)

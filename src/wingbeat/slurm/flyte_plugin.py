@@ -32,8 +32,9 @@ MAX_SCRIPT_BYTES = 120_000
 _MOST_WARNINGS = 10
 _SCRIPT_VARIABLE = "_WINGBEAT_SCRIPT"
 _BASH = re.compile(r"#!\s*\S*/(?:env\s+(?:-S\s*)?)?(?:ba)?sh(?:\s+(.*))?")
-_FLAG = re.compile("--[a-z-]+")
-"""An option without a value, which names no path and no variable."""
+_TRUE_ON_HOST = ("--nv", "--rocm", "--container-mount-home", "--no-container-remap-root")
+_TRUE_IN_APPTAINER = ("--nv", "--container-writable", "--no-container-mount-home", "--no-container-remap-root")
+"""Container flags that ask for what the job has anyway."""
 _EXPORT_FUNCTIONS = 'for name in $(compgen -A function); do export -f -- "$name" || true; done'
 
 
@@ -110,16 +111,17 @@ class Config(msgspec.Struct):
         ]
 
     def unapplied(self, *, in_apptainer: bool) -> list[str]:
-        """The container's settings that have no effect. A mount at its own path needs no container."""
+        """The container's settings that the job would lack. A writable mount at its own path needs no container."""
         container = self.container
         if in_apptainer:
-            return [*(container.args if container.runtime != "apptainer" else []), *self.pyxis_options]
-        moved = [mount for mount in container.mounts if len(set(mount.split(":")[:2])) > 1]
+            words = [*(container.args if container.runtime != "apptainer" else []), *self.pyxis_options]
+            return [word for word in words if word not in _TRUE_IN_APPTAINER]
+        changing = [mount for mount in container.mounts if len(set(mount.removesuffix(":rw").split(":"))) > 1]
         return [
+            *(["container_image"] if container.image and self.script else []),
             *(["container_workdir"] if container.workdir else []),
-            *(f"the mount {mount}" for mount in moved),
-            *container.args,
-            *self.pyxis_options,
+            *(f"the mount {mount}" for mount in changing),
+            *(word for word in (*container.args, *self.pyxis_options) if word not in _TRUE_ON_HOST),
         ]
 
     @property
@@ -172,7 +174,7 @@ def refuse_unapplied(template: TaskTemplate) -> None:
     interpreter than the task asks for."""
     if (config := config_of(template)) is None:
         return
-    if not all(map(_FLAG.fullmatch, unapplied := config.unapplied(in_apptainer=OPTIONS in template.config))):
+    if unapplied := config.unapplied(in_apptainer=OPTIONS in template.config):
         raise _invalid(
             template,
             f"its job would run without {unapplied}. Container settings need a function task with a prebuilt image "
@@ -188,16 +190,12 @@ def refuse_unapplied(template: TaskTemplate) -> None:
 
 
 def ignored_warning(template: Any) -> str:
-    """Names the container settings and script lines that have no effect, if any. Raises PermanentPluginError."""
+    """Names a `container_image` and the script lines that have no effect, if any. Raises PermanentPluginError."""
     if (config := config_of(template)) is None:
         return ""
-    ignored = config.unapplied(in_apptainer=OPTIONS in template.config)
-    if OPTIONS in template.config:
-        why = "in Apptainer and not in Pyxis"
-    else:
-        why = "in the image's environment and not in a container"
-        ignored += ["container_image"] if config.container.image else []
-    warnings = [f"ignored, because the job runs {why}: {ignored}"] if ignored else []
+    warnings = []
+    if config.container.image and OPTIONS not in template.config:
+        warnings.append("container_image is ignored, because the job runs in the image's environment")
     sbatch.parse_script(config.text, warnings.append)
     return ". ".join(warnings[:_MOST_WARNINGS])
 
