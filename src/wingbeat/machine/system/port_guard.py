@@ -150,6 +150,8 @@ class PortGuard:
         self.outgoing = Outgoing()
         self._events.register(self.outgoing.events, select.EPOLLIN)
         self.descriptor = self._events.fileno()
+        self.exempt: set[int] = set()
+        """The inodes of listening sockets in a private network namespace, whose peers cannot be looked up here."""
         self._waiting: dict[int, _Accept] = {}
         """Calls that wait for a connection, by our descriptor of the listening socket."""
         self._undelivered: dict[int, list[tuple[socket.socket, Address]]] = {}
@@ -198,6 +200,8 @@ class PortGuard:
             theirs.close()
         elif call.name == "connect":
             self.outgoing.watch(theirs)
+        elif os.fstat(theirs.fileno()).st_ino in self.exempt:
+            theirs.close()
         else:
             return self._resume(_Accept(call, theirs))
         return self._other_calls(call) if call.name == "connect" else call.proceed()

@@ -118,6 +118,8 @@ class Redirect:
                 for option in (*_COPIED_OPTIONS, *version_6):
                     new.setsockopt(*option, old.getsockopt(*option))
                 os.set_blocking(new.fileno(), not flags & os.O_NONBLOCK)
+                if self._guard is not None and call.name == "bind":
+                    self._guard.exempt.add(os.fstat(new.fileno()).st_ino)
                 call.replace_descriptor(descriptor, new.fileno(), flags & os.O_CLOEXEC)
 
     def close(self) -> None:

@@ -1,8 +1,8 @@
 """The only way into an app's replica: a process beside it that admits the ingress, by mutual TLS.
 
 That process lives in a private network namespace, and so does the socket of the app's port. The app itself stays on
-the node's network, so its outgoing connections need no relay. Without namespaces, the port is on the node's loopback,
-and `port_guard` admits only this user.
+the node's network, so its outgoing connections need no relay. At its further ports `port_guard` admits only this user.
+Without namespaces, the declared port is one of those, on the node's loopback.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Gateway:
             raise OSError("the app's gateway has exited")
         self.problem = "" if said == _ISOLATED else said.decode()
         """Why the port is not in a namespace."""
-        self.guarded = bool(self.problem) and not port_guard.why_not()
+        self.guarded = not port_guard.why_not()
         if self.problem and private and not self.guarded:
             raise NotIsolated(self.problem)
         self.ports = {port: port}
