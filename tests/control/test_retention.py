@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import datetime as dt
+import errno
 import os
 import pickle
 from unittest import mock
@@ -23,6 +24,7 @@ from wingbeat.database import pending
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS, Condition, TaskActionStatus
 from wingbeat.storage.layout import MARKER, OWNER_RECORD
+from wingbeat.storage.protocol import StorageUnavailable
 from wingbeat.stores import MetadataPatch, Selector
 
 NOW = dt.datetime(2026, 1, 2, 3, 4, 5, tzinfo=dt.UTC)
@@ -488,3 +490,40 @@ async def test_nothing_is_pruned_while_outputs_that_may_refer_to_it_cannot_be_li
         with pytest.raises(NotNow, match=r"runs/local/two\\nlines"):
             await retention(plane, storage=store.storage).prune(ALL)
         assert await runs(plane) == {"r1"} and len(store.objects) == 3
+
+
+def unreadable(monkeypatch, entry, code):
+    real = os.open
+
+    def refuse(name, *args, **options):
+        if name == entry:
+            raise OSError(code, os.strerror(code))
+        return real(name, *args, **options)
+
+    monkeypatch.setattr(os, "open", refuse)
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.EACCES])
+@pytest.mark.parametrize("entry", ["x7", "holder", "result", "inputs.pb", "pickle"])
+async def test_nothing_is_pruned_while_a_folder_or_file_that_may_refer_to_it_cannot_be_read(
+    plane, monkeypatch, entry, code
+):
+    await run(plane, "maker", raw=b"weights")
+    (weights,) = await files(plane, "/raw/default/development/maker/")
+    await plane.storage.put(stored := plane.storage.join("datasets", "pickle"), pickle.dumps(File(path=weights)))
+    value = {"scalar": {"blob": {"uri": stored, "metadata": {"type": {"format": "PythonPickle"}}}}}
+    folder = await run(plane, "holder", phase=ActionPhase.RUNNING)
+    data = Inputs(literals=[{"name": "x", "value": value}]).SerializeToString()
+    await plane.storage.put(f"{folder}/result/inputs.pb", data)
+    with monkeypatch.context() as patch:
+        unreadable(patch, entry, code)
+        with pytest.raises((NotNow, StorageUnavailable), match=os.strerror(code)):
+            await retention(plane).prune(ALL)
+    assert await runs(plane) == {"maker", "holder"} and await plane.storage.get(weights) == b"weights"
+
+
+async def test_an_unreadable_folder_outside_the_runs_stops_no_pruning(plane, monkeypatch):
+    await run(plane, "old", raw=b"data")
+    await plane.storage.put(plane.storage.join("lost+found", "file"), b"")
+    unreadable(monkeypatch, "lost+found", errno.EACCES)
+    assert (await retention(plane).prune(ALL)).runs.count == 1

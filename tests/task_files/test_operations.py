@@ -157,6 +157,23 @@ def test_the_walk_continues_after_the_folders_that_it_is_in_are_gone(top, change
     assert {path for path in seen if not path.startswith(seen[1])} == {"", *others}
 
 
+def test_the_walk_reports_a_folder_to_which_it_cannot_return(top, monkeypatch):
+    for name in "ab":
+        (top / "tree/parent" / name).mkdir(parents=True)
+    real, reported = os.open, []
+
+    def fail(name, *args, **options):
+        if name in ("..", "parent"):
+            raise OSError(5, "Input/output error")
+        return real(name, *args, **options)
+
+    with monkeypatch.context() as patch:
+        for folder in walker.walk(top / "tree", on_error=lambda path, _: reported.append(path)):
+            if folder.path.count("/") == 2:
+                patch.setattr(os, "open", fail)
+    assert reported == ["parent"]
+
+
 def test_a_backup_names_the_file_that_it_cannot_read_and_holds_the_others(top, settings, output, monkeypatch):
     for name in ("a", "foreign", "z"):
         (output / name).touch()

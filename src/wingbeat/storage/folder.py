@@ -310,12 +310,17 @@ class FolderStorage:
                 yield f"{self.base_uri}{below}/{folder.path}", folder
 
     async def stored(self, skipped: builtins.list[SkippedFolder] | None = None) -> dict[str, ObjectInfo]:
-        return await asyncio.to_thread(self._stored)
+        return await asyncio.to_thread(self._stored, [] if skipped is None else skipped)
 
-    def _stored(self) -> dict[str, ObjectInfo]:
+    def _stored(self, skipped: builtins.list[SkippedFolder]) -> dict[str, ObjectInfo]:
         """Files whose URIs would be too long to use count as one object."""
         found: dict[str, ObjectInfo] = {}
-        report = log_errors(self._real)
+
+        def report(path: str, error: OSError) -> None:
+            uri = f"{self.base_uri}/{path}".rstrip("/")
+            problem = f"{printable(uri)} cannot be listed: {error.strerror}"
+            skipped.append(SkippedFolder(uri, problem, hidden=True, remedy="Check its owner and its disk"))
+
         for uri, folder in self._walk(Path(self._real), report):
             for name, seen in with_status(folder, report):
                 if not stat.S_ISDIR(seen.st_mode):

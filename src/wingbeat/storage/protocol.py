@@ -25,13 +25,14 @@ class ObjectInfo(msgspec.Struct, frozen=True):
 
 
 class SkippedFolder(NamedTuple):
-    """A folder of a bucket that holds a key which cannot be listed."""
+    """A folder that cannot be read, or in a bucket holds a key which cannot be listed."""
 
     uri: str
     problem: str
-    """It names the key."""
+    """It names the folder or the key."""
     hidden: bool
     """Whether the listing lacks the whole folder. Otherwise it lacks only names that sort no later than `0`."""
+    remedy: str = "Remove that object with the bucket's own client"
 
 
 class ObjectMissing(Exception):
@@ -165,7 +166,7 @@ class Storage(Protocol):
         """For each object of a file or folder, by relative name, a text that changes when the object is written."""
 
     async def stored(self, skipped: builtins.list[SkippedFolder] | None = None) -> dict[str, ObjectInfo]:
-        """List all objects, by URI. A bucket adds the folders with odd keys to `skipped`."""
+        """List all objects, by URI. Folders that the result may lack are added to `skipped`."""
 
     async def delete_prefix(self, prefix: str) -> int:
         """Remove the object `prefix` or all objects below it; the number removed. The base itself is refused."""

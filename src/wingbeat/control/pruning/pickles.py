@@ -12,8 +12,9 @@ from google.protobuf.message import DecodeError
 
 from wingbeat.catalog.locations import Location, in_literals
 from wingbeat.control.pruning.references import uri_pattern
+from wingbeat.sdk.filesystem.walker import printable
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
-from wingbeat.storage.protocol import MAX_READ_BYTES, EntryUnusable
+from wingbeat.storage.protocol import MAX_READ_BYTES, StorageRefusal
 from wingbeat.storage.transfer import reading
 
 READS_AT_ONCE = 4
@@ -50,8 +51,10 @@ class Pickles:
                 async with self._slots:
                     lines = await asyncio.to_thread(lambda: set(self._search(holder.uri)))
                     nested = await self._pickles_in(holder.uri) if holder.offloaded and lines else []
-            except (ObjectMissing, OutsideStorage, EntryUnusable):
+            except (ObjectMissing, OutsideStorage):
                 return b""
+            except OSError as error:
+                raise StorageRefusal(f"{printable(holder.uri)} cannot be read: {error.strerror}") from error
             found = b"\n".join(lines | {await self._in(each) for each in nested})
         self._known[holder.uri] = found
         return found

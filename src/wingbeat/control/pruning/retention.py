@@ -40,7 +40,7 @@ from wingbeat.resources import RunId, TaskAction
 from wingbeat.sdk.filesystem.walker import printable
 from wingbeat.sdk.text import advice
 from wingbeat.storage import ObjectInfo, ObjectMissing, OutsideStorage, Storage
-from wingbeat.storage.protocol import MAX_READ_BYTES, EntryUnusable, SkippedFolder, StorageRefusal
+from wingbeat.storage.protocol import MAX_READ_BYTES, SkippedFolder, StorageRefusal
 from wingbeat.stores import Conflict, NotFound, Selector, Store
 from wingbeat.stores.bulk import PAGE, pages
 
@@ -349,7 +349,7 @@ class Retention:
             data = await self._storage.get(uri, limit=MAX_READ_BYTES)
         except (ObjectMissing, OutsideStorage):
             return set()
-        except (EntryUnusable, ValueError) as error:  # No run can use this file as inputs or outputs either.
+        except ValueError as error:  # No run can use this file as inputs or outputs either.
             log.warning("skipped a file in the search for references", error=printable(str(error)))
             return set()
         return folders.named_in(data) | folders.named_in(await self._pickles.uris(data))

@@ -1,4 +1,4 @@
-"""What retention makes of the folders of a bucket that an odd key keeps from being listed."""
+"""What retention makes of the folders that cannot be listed."""
 
 from __future__ import annotations
 
@@ -25,8 +25,7 @@ async def require_all_messages(db: Database, storage: Storage, skipped: Sequence
         names = folder.uri, _without_shard(storage.base_uri, folder.uri)
         if any(is_within(name, [base]) or is_within(base, [name]) for name in names for base in bases):
             raise NotNow(
-                f"nothing is pruned, because inputs and outputs may be hidden: {folder.problem}. Remove that object "
-                "with the bucket's own client"
+                f"nothing is pruned, because inputs and outputs may be hidden: {folder.problem}. {folder.remedy}"
             )
 
 

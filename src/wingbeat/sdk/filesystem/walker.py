@@ -126,7 +126,7 @@ class Cursor:
         self.names.append(name)
         self._infos.append(info)
 
-    def leave(self) -> None:
+    def leave(self, on_error: OnError = lambda *_: None) -> None:
         """Go to the parent. If folders were moved or removed meanwhile, go to the deepest parent that remains."""
         del self.names[-1], self._infos[-1]
         if self.names:
@@ -137,9 +137,13 @@ class Cursor:
         names, self.names = self.names, []
         del self._infos[1:]
         self._move(self._top)
-        with contextlib.suppress(OSError):
-            for name in names:
+        for name in names:
+            try:
                 self.enter(name)
+            except OSError as error:
+                if error.errno not in _GONE:
+                    on_error("/".join([*self.names, name]), error)
+                return
 
     def go_to(self, names: Sequence[str]) -> None:
         """Creates the folders that are missing."""
@@ -237,7 +241,7 @@ def walk(
                     cursor.enter(name)
                     path += name + "/"
             elif cursor.names:
-                cursor.leave()
+                cursor.leave(report)
                 depth = len(cursor.names)
                 name = path[pending[depth][0] :].partition("/")[0]
                 path = path[: pending[depth][0]]
