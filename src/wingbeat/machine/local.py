@@ -101,7 +101,7 @@ class LocalMachine:
         self._log = logger or structlog.get_logger("wingbeat.machine")
         self._changes = ChangeCallbacks()
         self._launches: dict[str, Handle] = {}
-        self.masks = LogMasks(self._launches)
+        self.masks = LogMasks(self._launches, lambda handle, event: self._executor.send(handle, event))
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._sockets = PrivateFolder(runtime_dir)
         self._scratch = Scratch(marker)

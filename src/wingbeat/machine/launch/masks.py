@@ -6,23 +6,22 @@ import asyncio
 import base64
 from collections.abc import Awaitable, Callable, Iterable
 
-import structlog
-
 from wingbeat.machine.launch.handle import Handle
+from wingbeat.machine.launch.lifecycle import Event, Lost, Terminate
 from wingbeat.machine.pool.connection import ZygoteError
 from wingbeat.machine.protocol import APP_TOKEN
 from wingbeat.resources import RunId
-
-log = structlog.get_logger("wingbeat.machine")
 
 
 class LogMasks:
     """A launch gets the values that its run has when it is forked, and later ones before any task can have them.
 
-    A reusable worker keeps state between its actions, so it masks the values of every run that it may serve."""
+    A reusable worker keeps state between its actions, so it masks the values of every run that it may serve.
+    A launch whose zygote does not take a value is ended, so that its relaunch gets it."""
 
-    def __init__(self, launches: dict[str, Handle]) -> None:
+    def __init__(self, launches: dict[str, Handle], send: Callable[[Handle, Event], Awaitable[None]]) -> None:
         self._launches = launches
+        self._send = send
         self.find: Callable[[RunId], Awaitable[frozenset[bytes]]] | None = None
         """The values of a run so far. Raises OSError."""
 
@@ -55,9 +54,11 @@ class LogMasks:
             return
         try:
             response = await handle.zygote.request("mask", token=handle.spec.token, masks=_encoded(new))
-        except ZygoteError as error:  # It is gone with its launches, or an earlier release has started it.
-            log.warning("cannot mask new secrets in the log of a task", token=handle.spec.token, error=str(error))
-            handle.masked |= new
+        except ZygoteError as error:  # It is gone or stuck, or an earlier release has started it.
+            why = f"its supervisor could not mask the secrets of its run: {error}"
+            # Terminating waits for the fork, which may be waiting for these values.
+            end = Terminate(why, grace=0) if handle.forked.is_set() else Lost(why)
+            await asyncio.shield(self._send(handle, end))
             return
         if response["known"]:
             handle.masked |= new
