@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
@@ -102,3 +103,19 @@ def test_variables_that_name_the_images_home_lead_to_the_tasks(builds):
     place = place_of(builds.build(spec(*layers)), "image", "/root/data/home", has_image_home=True)
     del place.variables["WINGBEAT_IMAGE_ROOT"]
     assert place.variables == dict.fromkeys(variables, "/root/data/home/models") | {"C": "/root/of-the-host"}
+
+
+def test_a_home_that_cannot_be_completed_is_an_error_only_before_a_task(homes, monkeypatch):
+    home, tree, _, merged = homes
+    write(tree, {"root/.cache/hub/config": "image"})
+
+    def full(target, path):
+        raise OSError(errno.ENOSPC, "No space left on device", path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "symlink", full)
+        home.update(idle=True)
+        with pytest.raises(OSError, match="No space left"):
+            home.update(idle=False)
+    home.update(idle=False)
+    assert read(merged)[".cache/hub/config"] == "image"

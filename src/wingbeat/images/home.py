@@ -66,7 +66,7 @@ class MergedHome:
 
     def update(self, *, idle: bool) -> None:
         """Bring its links up to date. If it is `idle`, also restore the image's files, and move what tasks have added
-        to the real home."""
+        to the real home. Otherwise a task is about to start, so a failure raises OSError."""
         self._path.parent.mkdir(mode=0o700, exist_ok=True)
         self._path.mkdir(mode=0o700, exist_ok=True)
         pending = [("", [str(folder) for folder in home_folders(self._tree)])]
@@ -75,6 +75,8 @@ class MergedHome:
             try:
                 pending += self._update_folder(folder, sources, idle)
             except OSError as error:
+                if not idle:
+                    raise
                 log.warning("could not update an image's home", folder=f"{self._path}/{folder}", error=str(error))
 
     def _update_folder(self, folder: str, sources: list[str], idle: bool) -> list[tuple[str, list[str]]]:
