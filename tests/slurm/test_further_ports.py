@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from wingbeat.apps.local.certificates import keep_self_signed
 
 PROGRAM = """
@@ -46,6 +48,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="seccomp is Linux's")
 def test_another_user_is_refused_at_a_port_that_the_app_did_not_declare(tmp_path, starts_processes):
     certificate = keep_self_signed(tmp_path / "apps.pem", "apps")
     done = subprocess.run([sys.executable, "-c", PROGRAM], input=certificate, capture_output=True, text=True)
