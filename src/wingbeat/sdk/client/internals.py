@@ -5,37 +5,13 @@ from __future__ import annotations
 from .. import bundle_credentials, bundle_imports, bundle_links
 from ..needs import PLAIN_HTTP
 from ..runtime import folder_uploads, packages
-from . import build_folder, code_sandbox, package_loading, starts
-
-_SESSION = "flyte.remote._client.auth._session:SessionConfig"
-
-
-def _session(*fields: str) -> tuple[str, ...]:
-    """For reading these fields of `get_client().session_config`."""
-    return (
-        "def flyte._initialize:get_client",
-        "attribute flyte.remote._client.controlplane:ClientSet.session_config",
-        *(f"attribute {_SESSION}.{field}" for field in fields),
-    )
-
+from . import build_folder, code_sandbox, outputs, package_loading, routes, starts
 
 LOGIN = (
     "def flyte.remote._client.auth._authenticators.factory:get_async_authenticator(insecure_skip_verify,auth_type)",
     "def flyte.remote._client.auth._client_config:RemoteClientConfigStore(http_client)",
-    *_session("endpoint", "insecure", "insecure_skip_verify", "http_client", "auth_kwargs"),
+    *routes.session_needs("endpoint", "insecure", "insecure_skip_verify", "http_client", "auth_kwargs"),
 )
-
-_ROUTES = (
-    *_session("endpoint", "http_client"),
-    f"def {_SESSION}.connect_kwargs",
-    "def,attribute connectrpc.client:ResponseMetadata.headers",
-    "def,attribute connectrpc.request:RequestContext.request_headers",
-)
-
-OUTPUT_METHODS = tuple(
-    f"async,syncify flyte.remote._action:ActionDetails.{name}(self)!" for name in ("outputs", "output_literals")
-)
-ACTION_WATCH = "def,syncify flyte.remote._action:Action.watch(self,cache_data_on_done,wait_for)!"
 
 COMMAND_INPUTS = "client inputs on the command line"
 _SETTINGS = "flyte.remote._settings"
@@ -73,22 +49,22 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
     ),
     "client reading through the server": (
         (
-            *_session("http_client", "insecure"),
-            f"def {_SESSION}.connect_kwargs",
+            *routes.session_needs("http_client", "insecure"),
+            f"def {routes.SESSION}.connect_kwargs",
             "async connectrpc.client:ConnectClient.execute_unary(request,method)",
         ),
         "wingbeat:// paths do not open",
     ),
     "client storage detection": (
         (
-            f"def {_SESSION}.connect_kwargs",
+            f"def {routes.SESSION}.connect_kwargs",
             "def,attribute connectrpc.client:ResponseMetadata.headers",
             "def,attribute connectrpc.request:RequestContext.method",
         ),
         "in a container or through a tunnel, stored data opens only with `wingbeat up --client-data server`",
     ),
     "client debugger link": (
-        ("def flyte._debug.client:_build_full_url(endpoint,uri)!", *_session("endpoint")),
+        ("def flyte._debug.client:_build_full_url(endpoint,uri)!", *routes.session_needs("endpoint")),
         "`flyte run --debug` prints an https link even for a server without TLS",
     ),
     "client app failures": (
@@ -124,19 +100,10 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("def flyte.cli._proxy:_build_authenticator(cfg)!", *LOGIN),
         "`flyte proxy app` works only with single sign-on",
     ),
-    "client outputs of failed runs": (
-        (
-            *OUTPUT_METHODS,
-            *(f"attribute flyte.remote._action:ActionDetails.{name}" for name in ("pb2", "_outputs", "_action_data")),
-            *_ROUTES,
-            "def flyte._internal.runtime.convert:convert_error_to_native(err)",
-            *(f"def flyte.errors:{name}(message)" for name in ("ActionAbortedError", "TaskTimeoutError")),
-        ),
-        "`outputs()` is refused",
-    ),
-    "client waiting for failed runs": ((ACTION_WATCH,), "`wait()` may raise the error of a run that fails"),
+    outputs.FEATURE: (outputs.NEEDS, "`outputs()` is refused"),
+    outputs.WAITING: (outputs.WAITING_NEEDS, "`wait()` may raise the error of a run that fails"),
     "client progress of runs": (
-        ("syncify flyte.remote._run:Run.wait(self,quiet,wait_for)!", "def flyte.syncify:syncify", *_ROUTES),
+        ("syncify flyte.remote._run:Run.wait(self,quiet,wait_for)!", "def flyte.syncify:syncify", *routes.NEEDS),
         "`run.wait()` shows neither the tasks' output nor the task that failed first",
     ),
     "client notes on new runs": (

@@ -1,6 +1,7 @@
 """Makes the outputs of an action that has not succeeded an error. The SDK returns None for each of them.
 
 All ways to outputs, of runs too, lead through two methods of `ActionDetails`. Other servers keep the SDK's behavior.
+Pods get this file through `bundle.py`.
 """
 
 from __future__ import annotations
@@ -11,19 +12,25 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from importlib import import_module
 from typing import Any
 
-from flyte import errors
-from flyteidl2.common import phase_pb2
-from flyteidl2.core.execution_pb2 import ExecutionError
-from flyteidl2.workflow.run_definition_pb2 import ActionDetails, ErrorInfo
-
 from ..needs import replace
-from .internals import ACTION_WATCH, OUTPUT_METHODS
+from .routes import NEEDS as ROUTE_NEEDS
 from .routes import ActionRoutes
 
-_RECOVERED = 10
-"""Older versions of flyteidl2 have no name for this phase."""
-_SUCCEEDED = (phase_pb2.ACTION_PHASE_SUCCEEDED, _RECOVERED)
-_KINDS = {ErrorInfo.KIND_USER: ExecutionError.USER, ErrorInfo.KIND_SYSTEM: ExecutionError.SYSTEM}
+FEATURE = "client outputs of failed runs"
+_DETAILS = "flyte.remote._action:ActionDetails"
+_METHODS = tuple(f"async,syncify {_DETAILS}.{name}(self)!" for name in ("outputs", "output_literals"))
+NEEDS = (
+    *_METHODS,
+    *(f"attribute {_DETAILS}.{name}" for name in ("pb2", "_outputs", "_action_data")),
+    *ROUTE_NEEDS,
+    "def flyte._internal.runtime.convert:convert_error_to_native(err)",
+    *(f"def flyte.errors:{name}(message)" for name in ("ActionAbortedError", "TaskTimeoutError")),
+)
+WAITING = "client waiting for failed runs"
+WAITING_NEEDS = ("def,syncify flyte.remote._action:Action.watch(self,cache_data_on_done,wait_for)!",)
+
+_SUCCEEDED = (5, 10)
+"""The phases SUCCEEDED and RECOVERED. Older versions of flyteidl2 have no name for the latter."""
 
 
 async def _first_failure(server: ActionRoutes, action: str) -> str:
@@ -38,8 +45,12 @@ async def _first_failure(server: ActionRoutes, action: str) -> str:
         return ""
 
 
-async def _error(server: ActionRoutes, details: ActionDetails) -> Exception:
+async def _error(server: ActionRoutes, details: Any) -> Exception:
     """Of the type that a parent task gets for the same ending."""
+    from flyte import errors
+    from flyteidl2.common import phase_pb2
+    from flyteidl2.core.execution_pb2 import ExecutionError
+
     run, phase, info = details.id.run.name, details.status.phase, details.error_info
     subject = f"Action {details.id.name} of run {run}" if details.metadata.parent else f"Run {run}"
     if phase == phase_pb2.ACTION_PHASE_ABORTED:
@@ -51,8 +62,9 @@ async def _error(server: ActionRoutes, details: ActionDetails) -> Exception:
     cause = await _first_failure(server, details.id.name) or info.message
     message = f"{subject} has no outputs, because it {'timed out' if timed_out else 'failed'}. {cause}"
     code = getattr(info, "code", "") or "ActionFailed"  # Older versions of flyteidl2 do not have the field.
+    kinds = {info.KIND_USER: ExecutionError.USER, info.KIND_SYSTEM: ExecutionError.SYSTEM}
     error: Exception = import_module("flyte._internal.runtime.convert").convert_error_to_native(
-        ExecutionError(kind=_KINDS.get(info.kind, ExecutionError.UNKNOWN), code=code, message=message)
+        ExecutionError(kind=kinds.get(info.kind, ExecutionError.UNKNOWN), code=code, message=message)
     )
     return errors.TaskTimeoutError(message) if timed_out and not isinstance(error, errors.TaskTimeoutError) else error
 
@@ -98,11 +110,11 @@ def _without_prefetch(original: Callable[..., Any]) -> Callable[..., AsyncIterat
 
 
 def install() -> None:
-    for need in OUTPUT_METHODS:
+    for need in _METHODS:
         replace(need, _checked)
 
 
 def install_waiting() -> None:
     """The SDK fills its cache by asking for the outputs, but `wait()` must return for a failed run too. They are
     fetched when they are first used."""
-    replace(ACTION_WATCH, _without_prefetch)
+    replace(WAITING_NEEDS[0], _without_prefetch)

@@ -13,7 +13,7 @@ from ..guards import refuse_calls
 from ..runtime import folder_uploads, packages, queues
 from ..runtime.deferred import after_import
 from ..values import hooks as values
-from . import build_folder, code_sandbox, package_loading, speedups
+from . import build_folder, code_sandbox, outputs, package_loading, speedups
 from .internals import COMMAND_INPUTS
 
 
@@ -66,9 +66,8 @@ def register_shared() -> None:
     _patch_after_import("flyte._code_bundle.bundle", bundle_credentials.FEATURE, bundle_credentials.install)
     _patch_after_import(code_sandbox.MODULE, code_sandbox.FEATURE, code_sandbox.install)
     _patch_after_import(packages.RESOLVER, packages.FEATURE, packages.install)
-    _patch_after_import("flyte.remote._action", "client outputs of failed runs", _installer(".outputs"))
-    waiting = _installer(".outputs", "install_waiting")
-    _patch_after_import("flyte.remote._action", "client waiting for failed runs", waiting)
+    _patch_after_import("flyte.remote._action", outputs.FEATURE, outputs.install)
+    _patch_after_import("flyte.remote._action", outputs.WAITING, outputs.install_waiting)
 
 
 def _installer(module: str, function: str = "install") -> Callable[[], str | None]:

@@ -13,8 +13,6 @@ from .uris import Rewriter
 SCHEME = "wingbeat://"
 STORAGE_HEADER = "wingbeat-storage"
 """Response header: the storage folder's inode number and URL-quoted path. A client checks whether it sees the same."""
-SERVER_HEADER = "wingbeat-server"
-"""Response header of GetActionDetails, by which a client tells Wingbeat from other servers."""
 
 SERVICE = "wingbeat.StorageService"
 STAT, LIST = (

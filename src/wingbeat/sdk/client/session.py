@@ -12,11 +12,7 @@ from urllib.parse import unquote
 from connectrpc.client import ResponseMetadata
 
 from .protocol import RETURNS_URIS, STORAGE_HEADER, use_server_uris
-
-
-def accessed(accessor: Any) -> Any:
-    """connectrpc's accessors are methods up to 0.10, and properties from 0.11."""
-    return accessor() if callable(accessor) else accessor
+from .routes import accessed
 
 
 class _Interceptor:

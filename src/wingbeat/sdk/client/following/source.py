@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import json
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
-from ...text.commands import Selection
+if TYPE_CHECKING:  # Pods get this file, and need none of that.
+    from ...text.commands import Selection
 
 
 class RequestError(Exception):
