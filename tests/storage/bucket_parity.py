@@ -1,7 +1,6 @@
 """`bucket_parity.py FOLDER BUCKET_URI EXAMPLES`: runs the same SDK operations on both, and fails at a difference.
 
-It is a program of its own because it patches the SDK. The functions named `*_fault` describe the inputs on which the
-SDK is wrong with a bucket; docs/reference/storage.md lists them. There, only the folder is checked.
+It is a program of its own because it patches the SDK.
 """
 
 import asyncio
@@ -33,27 +32,17 @@ from wingbeat.sdk import task
 from wingbeat.sdk.filesystem.roots import STORAGE_VARIABLE
 
 FOLDER, BUCKET, EXAMPLES = sys.argv[1:]
-NAMES = ["a", "a-b", "B.txt", "10", "9", ".hidden", "two words", "grüße", "take#1", "100%", "%41", "x[1].txt"]
+NAMES = ["a", "a-b", "B.txt", "10", "9", ".hidden", "two words", "grüße", "take#1", "why?", "100%", "%41", "x[1].txt"]
 FOLDERS = ["d", "d-2", "d/sub", "é ü", "set[0]", "50%"]
 """None is in NAMES: a name cannot be both a file and a folder."""
 
 names, folders, flags = st.sampled_from(NAMES), st.sampled_from(FOLDERS), st.booleans()
 keys = names | st.builds("{}/{}".format, folders, names)
-contents = st.sampled_from([b"", b"x", b"one\ntwo\r\n\xff", bytes(range(256)) * 2000])
+contents = st.sampled_from([b"", b"x", b"one\ntwo\r\n", b"one\ntwo\r\n\xff", bytes(range(256)) * 2000])
 trees = st.dictionaries(keys, st.tuples(contents, st.sampled_from(["file", "relative link", "absolute link"])))
 WRITERS = ["open", "open_sync", "from_local", "from_local_sync", "hashed", "put", "put_stream", "put_stream_parts"]
 READERS = ["open", "open_sync", "lines", "download", "download_sync", "download_into", "get", "get_stream"]
 loop, numbers = asyncio.new_event_loop(), itertools.count()
-
-
-def fragment_fault(key):
-    """A bucket URI ends at `#`."""
-    return "#" in key
-
-
-def pattern_fault(key, how):
-    """`File.download_sync` takes brackets for a pattern."""
-    return how == "download_sync" and "[" in key
 
 
 def wait(value):
@@ -99,6 +88,9 @@ async def read(uri, how, local):
         async with file.open("rb") as reader:
             return (await reader.read(1)).to_bytes() + bytes(await reader.read())
     if how == "lines":
+        data = await read(uri, "open", local)
+        if not data.isascii():  # obstore refuses lines that are not UTF-8.
+            return data
         async with file.open("rb") as reader:
             return b"".join([bytes(await reader.readline()), *map(bytes, await reader.readlines())])
     if how == "open_sync":
@@ -156,27 +148,18 @@ class Parity(RuleBasedStateMachine):
 
     @rule(key=keys, data=contents, how=st.sampled_from(WRITERS), reader=st.sampled_from(READERS))
     def write_and_read(self, key, data, how, reader):
-        if fragment_fault(key):
-            uri = f"{self.bases[0]}/folder-only/{key}"
-            wait(write(uri, data, how, self.local()))
-            assert wait(read(uri, reader, self.local())) == data
-            return
         self.both(lambda base: write(f"{base}/{key}", data, how, self.local()))
         assert self.read_any(key, reader) == data
 
     def read_any(self, key, how):
-        def operation(base):
-            return read(f"{base}/{key}", how, self.local())
-
-        faulty = fragment_fault(key) or pattern_fault(key, how)
-        return self.outcome(self.bases[0], operation) if faulty else self.both(operation)
+        return self.both(lambda base: read(f"{base}/{key}", how, self.local()))
 
     @rule(key=keys, how=st.sampled_from(READERS))
     def read(self, key, how):
         path = Path(self.bases[0], "objects", key)
         assert self.read_any(key, how) == (path.read_bytes() if path.exists() else "missing")
 
-    @rule(key=keys.filter(lambda key: not fragment_fault(key)), data=contents)
+    @rule(key=keys, data=contents)
     def unfinished_writes_change_nothing(self, key, data):
         async def operation(base):
             try:
@@ -189,7 +172,7 @@ class Parity(RuleBasedStateMachine):
 
         self.both(operation)
 
-    @rule(key=(keys | folders).filter(lambda key: not fragment_fault(key)))
+    @rule(key=keys | folders)
     def exists(self, key):
         async def operation(base):
             file, folder = File(path=f"{base}/{key}"), Dir(path=f"{base}/{key}")
@@ -198,7 +181,7 @@ class Parity(RuleBasedStateMachine):
 
         self.both(operation)
 
-    @rule(key=keys.filter(lambda key: not fragment_fault(key)))
+    @rule(key=keys)
     def delete(self, key):
         self.both(lambda base: storage.get_underlying_filesystem(path=base)._rm_file(f"{base}/{key}"))
         with contextlib.suppress(OSError):  # A documented difference: the emptied folder stays.
@@ -250,7 +233,7 @@ class Parity(RuleBasedStateMachine):
     @rule(
         rows=st.lists(st.integers(0, 9), min_size=1, max_size=3),
         kind=st.sampled_from([pd.DataFrame, pa.Table]),
-        place=st.sampled_from([None, "frame", "a frame"]),
+        place=st.sampled_from([None, "frame", "a frame", "frame#1"]),
     )
     def data_frame(self, rows, kind, place):
         async def operation(base):

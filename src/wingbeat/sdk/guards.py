@@ -32,6 +32,7 @@ GUARDED_CALLS = {
     "client inputs on the command line": ("flyte.cli._params:FlyteLiteralConverter",),
     "client settings files": ("flyte.remote:Settings.parse_yaml",),
     "complete folder uploads": ("flyte.io:Dir.from_local", "flyte.io:Dir.from_local_sync"),
+    "whole objects in buckets": ("obstore.fsspec:FsspecStore.__init__",),
     "links in code bundles": _BUNDLES_OF_ANY_FILES,
     "credentials in code bundles": _BUNDLES_OF_ANY_FILES,
     "private image builds": ("flyte._internal.imagebuild.remote_builder:RemoteImageBuilder.build_image",),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from .. import bundle_credentials, bundle_imports, bundle_links
 from ..needs import PLAIN_HTTP
-from ..runtime import folder_uploads, packages
+from ..runtime import bucket_objects, folder_uploads, packages
 from . import build_folder, code_sandbox, outputs, package_loading, routes, starts
 
 LOGIN = (
@@ -141,6 +141,7 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
     bundle_imports.FEATURE: (bundle_imports.NEEDS, "a bundle has only the loaded modules, and what `include` names"),
     packages.FEATURE: (packages.NEEDS, "a package in `src` needs `--root-dir src`"),
     package_loading.FEATURE: (package_loading.NEEDS, "a file in a package is loaded as a script"),
+    bucket_objects.FEATURE: (bucket_objects.NEEDS, "buckets are refused"),
     folder_uploads.FEATURE: (folder_uploads.NEEDS, "`Dir.from_local` is refused"),
     "client directory uploads": (
         (

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from .. import bundle_credentials, bundle_imports, bundle_links, internals
 from ..guards import refuse_calls
-from ..runtime import folder_uploads, packages, queues
+from ..runtime import bucket_objects, folder_uploads, packages, queues
 from ..runtime.deferred import after_import
 from ..values import hooks as values
 from . import build_folder, code_sandbox, outputs, package_loading, speedups
@@ -60,6 +60,7 @@ def register_shared() -> None:
     _patch_after_import("flyte.remote._data", "client uploads in blocks", _installer(".blocks"))
     _patch_after_import("flyte.remote._data", "client directory uploads", _installer(".uploads"))
     _patch(values.FEATURE, values.install)
+    _patch(bucket_objects.FEATURE, bucket_objects.install)
     _patch(folder_uploads.FEATURE, folder_uploads.install)
     _patch_after_import("flyte._code_bundle.bundle", bundle_links.FEATURE, bundle_links.install)
     _patch_after_import("flyte._code_bundle.bundle", bundle_imports.FEATURE, bundle_imports.install)

@@ -6,25 +6,22 @@ import asyncio
 import contextlib
 import errno
 import io
-import logging
 import os
-import sys
 from collections.abc import AsyncIterator, Callable, Generator
 from typing import Any
 
 from . import staging, trees
+from .writes import AtomicWrite
 
 _CHECKPOINT = "/_flytecheckpoints"
-_INTERRUPTIONS = (asyncio.CancelledError, KeyboardInterrupt, SystemExit)
 _INLINE_BYTES = 1 << 18
 """Smaller reads and writes take less time than handing them to a thread."""
 
 
-class Upload(io.FileIO):
-    """A new version of the object `target`. Closing publishes it, unless a write failed or was interrupted."""
+class Upload(AtomicWrite, io.FileIO):
+    """A new version of the object `target`."""
 
     def __init__(self, root: str, target: str, mode: str = "wb", permissions: int = 0o666) -> None:
-        self.complete = False
         replaces = os.path.isfile(target)
         if "x" in mode and replaces:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), target)
@@ -32,29 +29,22 @@ class Upload(io.FileIO):
         # A power failure must not cost the previous version, nor leave a truncated checkpoint.
         self.durable = replaces or target.endswith(_CHECKPOINT)
         self._staged, descriptor = staging.new_file(root, permissions, os.path.splitext(target)[1][:32], target)
-        self._pid, self._handling = os.getpid(), sys.exc_info()[1]
+        self._pid = os.getpid()
         super().__init__(descriptor, "r+b" if "+" in mode else "wb")
         # Libraries infer a format from the name's extension, or open the name themselves.
-        self.name, self._target = self._staged, target
+        self.name = self._staged
         if "r" in mode or ("a" in mode and replaces):
             with open(target, "rb") as previous:
                 trees.copy_content(previous.fileno(), descriptor)
             self.seek(0, os.SEEK_END if "a" in mode else os.SEEK_SET)
-        self.complete = True
+        self.begin(target)
 
     def write(self, data: Any) -> int:
         try:
             return super().write(data)
-        except OSError:
-            self.complete = False
+        except OSError as error:
+            self.discard(error)
             raise
-
-    def check_interrupted(self) -> None:
-        """The SDK closes its files in `finally`, so only the exception being handled shows that one is cut short."""
-        error = sys.exc_info()[1]
-        if self.complete and isinstance(error, _INTERRUPTIONS) and error is not self._handling:
-            self.complete = False
-            logging.getLogger("flyte").warning("%s was not stored: %r interrupted the write", self._target, error)
 
     def close(self) -> None:
         if self.closed or self._pid != os.getpid():  # A forked process must not publish its parent's file.

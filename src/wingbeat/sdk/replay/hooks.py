@@ -20,6 +20,9 @@ from typing import Any, NamedTuple
 
 from ..guards import SdkIncompatible, install_or_refuse, refusal, refuse_calls
 from ..needs import replace, replace_coroutine, unmet
+from ..runtime.bucket_objects import FEATURE as OBJECTS
+from ..runtime.bucket_objects import NEEDS as OBJECT_NEEDS
+from ..runtime.bucket_objects import install as install_objects
 from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
 from ..runtime.call_specs import install as install_call_specs
 from ..runtime.dependencies import install as install_dependencies
@@ -492,6 +495,7 @@ def install() -> str:
         install_or_refuse(QUEUES, QUEUE_NEEDS, install_queues)
         install_or_refuse(PACKAGES, PACKAGE_NEEDS, install_packages)
         install_or_refuse(UPLOADS, UPLOAD_NEEDS, install_uploads)
+        install_or_refuse(OBJECTS, OBJECT_NEEDS, install_objects)
         install_or_refuse(VALUES, VALUE_NEEDS, install_values)
         install_call_specs()
         install_passed_frames()

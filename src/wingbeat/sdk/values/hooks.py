@@ -14,6 +14,9 @@ from typing import Any
 
 from ..guards import install_or_refuse
 from ..needs import replace, replace_coroutine, unmet
+from ..runtime.bucket_objects import FEATURE as OBJECTS
+from ..runtime.bucket_objects import NEEDS as OBJECT_NEEDS
+from ..runtime.bucket_objects import install as install_objects
 from ..runtime.bucket_proxy import install_in_pod as install_bucket_proxy
 from ..runtime.deferred import after_import
 from ..runtime.output_masking import install as mask_output
@@ -223,6 +226,7 @@ def install() -> None:
 if __name__ == "__main__":
     mask_output()
     install_bucket_proxy()
+    install_or_refuse(OBJECTS, OBJECT_NEEDS, install_objects)
     install_or_refuse(FEATURE, NEEDS, install)
     del sys.argv[0]
     import_module("flyte._bin.runtime").main()
