@@ -40,8 +40,11 @@ def test_a_public_url_with_a_path_is_refused(team, tmp_path):
     assert result.code == 2 and "https://example.com/flyte has a path" in result.flat
 
 
-@pytest.mark.parametrize(("role", "warned"), [("viewer", True), ("none", True), ("runner", False), ("admin", False)])
-def test_a_project_role_below_the_role_in_all_projects_gets_a_warning(team, role, warned):
-    name, _ = team.user({"*": "runner"})
-    report = team.wingbeat("users", "set-role", name, f"default={role}").flat
-    assert (f"{name} is still runner in default" in report) == warned
+@pytest.mark.parametrize(("role", "refused"), [("viewer", True), ("none", True), ("runner", False), ("admin", False)])
+def test_a_project_role_below_the_role_in_all_projects_is_refused(team, role, refused):
+    name, _ = team.user({"*": "runner", "default": "admin"})
+    result = team.wingbeat("users", "set-role", name, f"default={role}", check=False)
+    assert (result.code != 0, f"{name} would still be runner in default" in result.flat) == (refused, refused)
+    held = team.wingbeat("users", "set-role", name, "runner").flat
+    assert f"{'admin' if refused else role} in default" in held
+    team.wingbeat("users", "set-role", name, "none", f"default={role}")

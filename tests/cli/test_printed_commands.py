@@ -69,7 +69,6 @@ RUN = {
     "wingbeat users add NAME": ("bob", "Issued"),
     "wingbeat users add-key NAME": ("cy", "Issued"),
     "wingbeat users add-key _ --folder FOLDER": ("bob second", "Issued"),
-    "wingbeat users set-role _ none": ("bob", "bob"),
     "wingbeat usage": ("", "advised.main"),
     "wingbeat status": ("", "is ready"),
     "wingbeat status --data-dir _": ("{data}", "is ready"),

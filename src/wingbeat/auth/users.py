@@ -220,6 +220,13 @@ def _set_roles(c: Connection, name: str, roles: Mapping[str, Role | None]) -> No
         c.execute("DELETE FROM user_roles WHERE user_name = ? AND project = ?", (name, project))
         if role is not None:
             c.execute("INSERT INTO user_roles VALUES (?, ?, ?)", (name, project, str(role)))
+    for (wider,) in c.query("SELECT role FROM user_roles WHERE user_name = ? AND project = ?", (name, ALL_PROJECTS)):
+        for project, role in roles.items():
+            if role is None or role < Role[wider.upper()]:
+                raise UserError(
+                    f"{name} would still be {wider} in {project}, because the higher role counts; nothing was "
+                    f"changed. Lower their role in all projects too, or make them {wider} in {project}"
+                )
 
 
 def _add_key(c: Connection, name: str, expires_at: dt.datetime | None) -> str:

@@ -188,18 +188,6 @@ def set_role(server: Server, name: str, roles: dict[str, str]) -> None:
     """Set a user's role in a project, or in all projects. The role `none` removes it."""
     held = _ask(server, "set-role", name=name, roles=roles)
     echo(f"{name}: {_describe(held)}")
-    _warn_of_wider_role(server, name, roles, held.get("*", "none"))
-
-
-def _warn_of_wider_role(server: Server, name: str, given: dict[str, str], everywhere: str) -> None:
-    rank = ("none", "viewer", "runner", "admin").index
-    for project, role in given.items():
-        if rank(role) < rank(everywhere):
-            echo(
-                f"Warning: {name} is still {everywhere} in {project}, because the higher role counts. To remove the "
-                f"role in all projects: {server.command('wingbeat', 'users', 'set-role', name, 'none')}",
-                err=True,
-            )
 
 
 @users.command()
