@@ -17,7 +17,7 @@ from wingbeat.cli.disk import file_system_type
 from wingbeat.cli.doctor import checks
 from wingbeat.cli.doctor.checks import Finding, Level, run_checks
 from wingbeat.cli.doctor.server_checks import check_server, check_storage
-from wingbeat.cli.served_settings import as_served, checked_values
+from wingbeat.cli.served_settings import as_served, option_values
 from wingbeat.images.store import Environment, EnvironmentStore
 from wingbeat.server.local.folder import DataFolder, ServerInfo, process_start
 from wingbeat.settings.model import Settings, load_settings
@@ -192,7 +192,7 @@ def announce(settings: Settings, **options: str) -> None:
     folder, pid = DataFolder(settings.data_dir), os.getpid()
     folder.prepare()
     facts = {"started": process_start(pid), "started_at": 0, "version": "", "python": sys.executable}
-    folder.announce(ServerInfo(pid=pid, endpoint="", settings=checked_values(load_settings(options)), **facts))
+    folder.announce(ServerInfo(pid=pid, endpoint="", settings=option_values(load_settings(options)), **facts))
 
 
 def test_a_folder_without_a_server_gets_a_warning_and_fails_if_the_server_died(settings: Settings) -> None:

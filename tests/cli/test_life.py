@@ -107,16 +107,23 @@ def test_the_flyte_command_reads_the_written_configuration(cli: Cli) -> None:
     assert done.stdout.split() == ["local", "birds", "development", server(cli).endpoint, "remote"], done.stderr
 
 
-def test_a_second_up_names_the_first_ones_endpoint(cli: Cli) -> None:
-    assert cli("up", "--detach").code == 0
+def test_a_second_up_names_the_first_ones_endpoint_unless_it_has_other_settings(cli: Cli) -> None:
+    same = ["up", "--keep-runs", "30d", "--queues", "db=1"]
+    assert cli(*same, "--detach").code == 0
     first = server(cli)
-    for arguments in (["up"], ["up", "--detach"], ["up", "--port", "1"]):
+    port = first.endpoint.rpartition(":")[2]
+    for arguments in (["up"], same, [*same, "--detach", "--no-auth", "--port", port]):
         result = cli(*arguments)
-        assert result.code == 0
+        assert result.code == 0, result.err
         assert f"is already running (pid {first.pid})" in result.out
         assert first.endpoint in result.out
-        assert ("ignored: --port=1" in result.err) is ("--port" in arguments)
         assert "installed" not in result.err
+    for other in (["--auth"], ["--port", "1"], ["--keep-runs", "31d", "--detach"]):
+        result = cli("up", *other)
+        assert result.code == 1 and f"(from {other[0]})" in result.err and "wingbeat stop" in result.err
+    (file := cli.data / "wingbeat.yaml").write_text("keep_logs: 7d")
+    assert "keep_logs (from" in cli("up").err
+    file.unlink()
     assert server(cli) == first
 
     # As the server of an older release says it.

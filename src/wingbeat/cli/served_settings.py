@@ -1,4 +1,4 @@
-"""The settings of a running `wingbeat up`, so that `doctor` checks those that it got as options or variables too."""
+"""The settings of a running `wingbeat up`, for `doctor` to check and for a second `up` to compare with its own."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import json
 from pathlib import Path
 from typing import Any
 
-from wingbeat.server.local.folder import DataFolder
+from wingbeat.server.local.folder import DataFolder, ServerInfo
+from wingbeat.settings.fields import NAMES
 from wingbeat.settings.model import Settings, flag, validated
 from wingbeat.settings.retired import is_retired
 from wingbeat.settings.slurm import SlurmFields
@@ -18,10 +19,10 @@ CHECKED = (
 )
 
 
-def checked_values(settings: Settings) -> dict[str, Any]:
+def option_values(settings: Settings) -> dict[str, Any]:
     """As switches and as the text of options, with absolute paths and without passwords."""
     shown = settings.shown()
-    values: dict[str, Any] = {name: _as_option(shown[name]) for name in CHECKED}
+    values: dict[str, Any] = {name: _as_option(shown[name]) for name in NAMES["up"] if name != "data_dir"}
     for name in ("tls", "apps_certificate", "database"):
         if values[name] not in ("", "local", "proxy") and "://" not in values[name]:
             values[name] = str(Path(values[name]).expanduser().absolute())
@@ -39,15 +40,28 @@ def _parsed(name: str, value: str | bool) -> Any:
     return getattr(validated({} if value == "" else {name: given}, {}), name)
 
 
+def unapplied(settings: Settings, info: ServerInfo) -> list[str]:
+    """The settings that were given a value which the running server does not have, each with its source."""
+    found = []
+    for name, value in option_values(settings).items():
+        origin = settings.origins[name]
+        if origin.startswith("default") or (name == "port" and info.endpoint.endswith(f":{value}")):
+            continue
+        # An earlier release has recorded only some settings. It has read the same file, but not this command line.
+        if info.settings.get(name, None if origin == flag(name) else value) != value:
+            found.append(f"{name} (from {origin})")
+    return found
+
+
 def as_served(settings: Settings) -> tuple[Settings, list[str]]:
     """`settings` with the running server's values, and the configured values that it does not use.
 
     Options on this command line still win."""
     if (info := DataFolder(settings.data_dir).server()) is None:
         return settings, []
-    own, origins = checked_values(settings), settings.origins
+    own, origins = option_values(settings), settings.origins
     served = {name: value for name, value in info.settings.items() if not is_retired(name, value)}
-    changes = {name: served[name] for name in own if served.get(name, own[name]) != own[name]}
+    changes = {name: served[name] for name in CHECKED if served.get(name, own[name]) != own[name]}
     changes = {name: value for name, value in changes.items() if origins[name] != flag(name)}
     unused = [
         f"{name} is {own[name]} in {origins[name]}, but the running server has {'none' if value == '' else value}"

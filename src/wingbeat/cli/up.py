@@ -28,9 +28,9 @@ from wingbeat.cli.option_groups import CommonOptionsFirst
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.retrying import up_with
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
-from wingbeat.cli.served_settings import checked_values
+from wingbeat.cli.served_settings import option_values, unapplied
 from wingbeat.cli.systemd_unit import enter_own_scope, oom_warning
-from wingbeat.cli.terminal import echo, style
+from wingbeat.cli.terminal import echo
 from wingbeat.common.installation import MINIMUM_SDK, app_proxy, sdk_command, sdk_too_old
 from wingbeat.common.log_files import rotate
 from wingbeat.resources import DEFAULT_ORG
@@ -59,24 +59,24 @@ CTRL_C = (
     "--detach/--foreground", "-d/-f", default=False, help="Run in the background, or in this terminal (default)."
 )
 def up(detach: bool, **values: Any) -> None:
-    """Start the server, or show its endpoint if it is already running."""
+    """Start the server, or show its endpoint if it is already running with the given settings."""
     settings = settings_of(values)
     folder = DataFolder(settings.data_dir)
     with explained(folder.path):
         if detach:
             _start_detached(settings, folder, as_arguments(values))
         else:
-            sys.exit(_serve(settings, folder, as_arguments(values)))
+            sys.exit(_serve(settings, folder))
 
 
-def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
+def _serve(settings: Settings, folder: DataFolder) -> int:
     _check_host(settings)
     check_disk(settings)
     check_database_driver(settings.database)
     folder.prepare()
     refuse_if_served_elsewhere(folder)
     while isinstance(held := _lock_or_find(folder), ServerInfo):
-        if _say_running(folder, held, arguments):
+        if _say_running(settings, folder, held):
             return 0
     with held:
         folder.retract()  # What a server that was killed has left: nobody waits for its stop any more.
@@ -84,7 +84,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         _check_images(settings)
         _check_certificate(settings)
         _warn_of_private_storage(settings)
-        configured = checked_values(settings)
+        configured = option_values(settings)
         _remove_retired_settings(folder)
         holds_session = enter_own_scope(settings, folder, held, detached=_LOG_VARIABLE in os.environ)
         _check_isolation(settings)
@@ -278,21 +278,26 @@ def _lock_or_find(folder: DataFolder) -> ExitStack | ServerInfo:
     return found[0]
 
 
-def _say_running(folder: DataFolder, info: ServerInfo, arguments: list[str]) -> bool:
+def _refuse_other_settings(settings: Settings, folder: DataFolder, info: ServerInfo) -> None:
+    if others := unapplied(settings, info):
+        raise CliError(
+            f"the server is already running (pid {info.pid}) with another value of {', '.join(others)}; nothing was "
+            "changed. Stop it, and repeat this command",
+            command("wingbeat", "stop", "--data-dir", folder.path),
+        )
+
+
+def _say_running(settings: Settings, folder: DataFolder, info: ServerInfo) -> bool:
     """False, and says nothing, if that server exits meanwhile."""
     if not wait_until(lambda: readiness(info.endpoint)[0] or not info.is_alive(), READY_SECONDS):
         echo(f"The server (pid {info.pid}) is not ready yet: {readiness(info.endpoint)[1]}", err=True)
     elif not info.is_alive():
         return False
-    echo(f"Wingbeat {info.version} is already running (pid {info.pid}).")
-    unused = [each for each in arguments if not each.startswith("--data-dir=")]
-    echo(f"  Endpoint  {info.endpoint}" if unused else describe(folder, info))
+    _refuse_other_settings(settings, folder, info)
+    echo(f"Wingbeat {info.version} is already running (pid {info.pid}).\n{describe(folder, info)}")
     stop = command("wingbeat", "stop", "--data-dir", folder.path)
     if info.version != __version__:
         echo(f"\nWingbeat {__version__} is installed; restart the server to use it:\n  {stop}", err=True)
-    if unused:
-        echo(style(f"\nWarning: these options were ignored: {command(*unused)}", fg="yellow", bold=True), err=True)
-        echo(f"To apply them, stop the server and repeat this command:\n  {stop}", err=True)
     return True
 
 
@@ -304,7 +309,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     folder.prepare()
     refuse_if_served_elsewhere(folder)
     running = folder.server()
-    if running is not None and _say_running(folder, running, arguments):
+    if running is not None and _say_running(settings, folder, running):
         return
     _check_python(settings)
     _check_images(settings)
@@ -346,6 +351,8 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
 
     in_time = wait_until(check, READY_SECONDS)
     if ready:
+        if ready[0].pid != child.pid:
+            _refuse_other_settings(settings, folder, ready[0])
         said = "is ready" if ready[0].pid == child.pid else "is already running"
         stop = command("wingbeat", "stop", "--data-dir", folder.path)
         echo(f"Wingbeat {ready[0].version} {said} (pid {ready[0].pid}).\n{describe(folder, ready[0])}")

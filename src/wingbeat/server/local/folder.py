@@ -91,7 +91,7 @@ class ServerInfo(msgspec.Struct, frozen=True, kw_only=True):
     isolation: str = "host"
     """The mode that is active."""
     settings: dict[str, str | bool] = {}
-    """Those that `wingbeat doctor` checks."""
+    """As the text of options, without passwords."""
     host: str = ""
     warnings: tuple[str, ...] = ()
     """About its storage and adopted tasks, as of its start."""
