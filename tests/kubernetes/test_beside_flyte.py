@@ -56,7 +56,7 @@ async def test_preflight_lists_obstacles_and_differences(idle, client, namespace
         "plugins.k8s.send-object-events",
         'serviceAccountName "etl" becomes null',
         "no longer set: TEAM",
-        "1 of type 'bigquery'",
+        "1 of type 'bigquery': only a connector's jobs are adopted",
         "1 with a timeout",
     ):
         assert words in result.out

@@ -17,7 +17,7 @@ from tests.plugins.operators.support import SENT, build_all, sent
 
 from wingbeat.execution import output_prefix
 from wingbeat.kubernetes import Resource
-from wingbeat.kubernetes.client import MERGE
+from wingbeat.kubernetes.client import MERGE, STRICT
 from wingbeat.plugins.operators import DASK, JOBSET, MPI, PYTORCH, RAY, SPARK, TENSORFLOW, Kind
 from wingbeat.plugins.operators.ray import CLUSTERS
 from wingbeat.plugins.pod import PodSettings
@@ -140,13 +140,12 @@ async def test_a_task_goes_through_the_phases_of_its_job(
 @pytest.mark.parametrize("name", SENT)
 async def test_jobs_of_what_the_sdk_sends_are_as_their_definitions_say(cluster: World, name: str) -> None:
     template = sent(name)
-    (plugin,) = (plugin for plugin in cluster.operators if plugin.id == template.type)
     (kind,) = (kind for kind in cluster.kinds if kind.task_type == template.type)
     built = build_all(kind, template)
     for body, resource in ((built.body, kind.resource), *((need, kind.shared) for need in built.needs)):
         assert resource is not None
         body["metadata"]["namespace"] = cluster.namespace
-        await cluster.client.request("POST", resource.path(cluster.namespace), query=plugin.creation, body=body)
+        await cluster.client.request("POST", resource.path(cluster.namespace), query=STRICT, body=body)
 
 
 @pytest.fixture

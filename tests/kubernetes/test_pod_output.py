@@ -182,3 +182,17 @@ async def test_a_misspelled_key_that_the_api_server_drops_is_logged_once(cluster
             pod = {"metadata": {"name": name}, "spec": spec}
             await cluster.own.request("POST", f"/api/v1/namespaces/{cluster.namespace}/pods", body=pod, query=query)
     assert [each["field"] for each in logged if "field" in each] == ["spec.tolerations[0].efect"]
+
+
+async def test_a_pod_with_a_misspelled_field_is_refused(cluster):
+    action = task_action(storage=cluster.storage, retries=3)
+    template = tasks_pb2.TaskTemplate.FromString(action.spec.task_template)
+    container = {"name": "main", "image": "i", "args": ["a0"], "securityContext": {"runAsNonroot": True}}
+    template.k8s_pod.pod_spec.update({"containers": [container]})
+    template.k8s_pod.primary_container_name = "main"
+    action.spec.task_template = template.SerializeToString()
+    await cluster.add(action)
+    record = await cluster.phase(ActionPhase.FAILED)
+    assert (record.error.code, record.attempts) == ("BadRequest", 1)
+    assert 'unknown field "spec.containers[0].securityContext.runAsNonroot"' in record.error.message
+    assert not await cluster.pods()

@@ -9,6 +9,7 @@ import re
 import socket
 from collections.abc import AsyncGenerator, Mapping, MutableMapping
 from typing import Any
+from urllib.parse import urlencode
 
 import aiohttp
 import msgspec
@@ -22,6 +23,8 @@ log = structlog.get_logger("wingbeat.kubernetes")
 MERGE = "application/merge-patch+json"
 STRATEGIC = "application/strategic-merge-patch+json"
 JSON = "application/json"
+STRICT = {"fieldValidation": "Strict"}
+"""The query that makes the API server refuse unknown fields, which it would otherwise drop."""
 IN_FLIGHT = 32
 """Concurrent requests, each on its own TLS connection. Watches and leases do not count."""
 KEEPALIVE_SECONDS = 45.0
@@ -139,7 +142,7 @@ class Client:
 
     async def apply(self, path: str, body: Mapping[str, Any], *, query: Mapping[str, str] | None = None) -> bytes:
         """Server-side apply, which takes over fields that others have set. Raises ApiError and Unreachable."""
-        options = {"fieldManager": "wingbeat", "force": "true", "fieldValidation": "Strict", **(query or {})}
+        options = {"fieldManager": "wingbeat", "force": "true", **STRICT, **(query or {})}
         return await self.request("PATCH", path, query=options, body=body, content_type="application/apply-patch+yaml")
 
     async def request(
@@ -223,8 +226,8 @@ class Client:
     ) -> Response:
         if self._direct is None:
             self._direct = DirectPool(self.credentials, self._headers, KEEPALIVE_SECONDS)
-        if data is not None and not query and self._direct.serves(method, path):
-            direct = await self._direct.request(method, path, headers, data)
+        if data is not None and (not query or query == STRICT) and self._direct.serves(method, path):
+            direct = await self._direct.request(method, f"{path}?{urlencode(query)}" if query else path, headers, data)
             if not 300 <= direct.status < 400:
                 return direct
         url, options = self.credentials.server + path, self.credentials.request_options

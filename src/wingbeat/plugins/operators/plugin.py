@@ -57,8 +57,6 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         self.task_types: tuple[str, ...] = (kind.task_type,)
         self.kind = kind.kind
         self.resource = kind.resource
-        # An operator that is too old for a part of a job says so, instead of leaving that part out.
-        self.creation = {"fieldValidation": "Strict"}
         self._wanted = asyncio.Event()
         self.cache: ObjectCache[JobObject] = ObjectCache(
             cluster.client,

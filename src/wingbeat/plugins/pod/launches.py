@@ -17,6 +17,7 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.credentials import Workload
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Resource, Unreachable
+from wingbeat.kubernetes.client import STRICT
 from wingbeat.plugins.attempt.results import clear, conclude
 from wingbeat.plugins.base import BasePlugin
 from wingbeat.plugins.common.traceback import SEARCHED_LINES
@@ -116,8 +117,6 @@ class KubernetesPlugin(BasePlugin, abc.ABC, Generic[T]):
     kind: str
     """What people call the objects; also the key of the name in the plugin's state."""
     resource: Resource
-    creation: Mapping[str, str] | None = None
-    """Options of the requests that make objects."""
     create_first = False
     """Whether a first launch skips the read before its creation. `_build` must then have no side effects."""
     withdraws_atomically = False
@@ -346,7 +345,7 @@ class KubernetesPlugin(BasePlugin, abc.ABC, Generic[T]):
 
     async def _create(self, body: Json) -> T:
         path = self.resource.path(self._namespace)
-        return self._decode(await self._client.request("POST", path, query=self.creation, body=body))
+        return self._decode(await self._client.request("POST", path, query=STRICT, body=body))
 
     async def _pod_template(self, name: str) -> Json | None:
         """The cluster's template that the task names, else the one for all; the latter need not exist."""

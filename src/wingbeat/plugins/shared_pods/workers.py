@@ -24,7 +24,7 @@ import structlog
 from wingbeat.concurrency.supervisor import supervise
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Resource, Unreachable
-from wingbeat.kubernetes.client import MERGE
+from wingbeat.kubernetes.client import MERGE, STRICT
 from wingbeat.plugins.pod import Cluster, Pod, Verdict, classify, legal_name, primary_of, refused
 from wingbeat.plugins.pod.classify import ended_with, last_verdict
 from wingbeat.plugins.pod.ending import deleted
@@ -167,7 +167,7 @@ class PodWorkers(WarmProcesses[End]):
                 await self._cluster.prepare_creation(context, "pod", body, holder=name)
                 if self._cluster.owner is not None:
                     await self._cluster.owner.adopt(body)
-                await self._cluster.client.request("POST", PODS.path(self._cluster.namespace), body=body)
+                await self._cluster.client.request("POST", PODS.path(self._cluster.namespace), query=STRICT, body=body)
             except (ApiError, Unreachable) as error:
                 await self._drop(pool, name)
                 return refused(error, "pod", name)

@@ -13,6 +13,7 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 from wingbeat.engine import EngineState, parse_template, utc_now
 from wingbeat.execution import Contract
 from wingbeat.kubernetes import FLYTE_LEASE, ApiError, Client, Resource, Unreachable
+from wingbeat.kubernetes.client import STRICT
 from wingbeat.kubernetes.election import LEASES, is_pinned
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
@@ -142,7 +143,8 @@ class Preflight:
         adoptable = {"", *TASK_TYPES, *SleepPlugin.task_types, *EchoPlugin.task_types, *(k.task_type for k in KINDS)}
         for name, count in Counter(each.get("taskType", "") for each in here).items():
             if name not in adoptable:
-                yield "WARN", f"{count} of type {name!r}: connector jobs would be submitted again", "let them finish"
+                advice = "check that Wingbeat has that connector, or let them finish"
+                yield "WARN", f"{count} of type {name!r}: only a connector's jobs are adopted", advice
         templates = (_template(each) for each in live if each["metadata"]["namespace"] == self._namespace)
         if count := sum(each.metadata.timeout.seconds > 0 for each in templates):
             yield "WARN", f"{count} with a timeout, which Wingbeat enforces", ""
@@ -191,7 +193,8 @@ class Preflight:
             secrets_follow=True,
         )
         pod["metadata"] |= {"name": "wingbeat-preflight", "ownerReferences": []}
-        created = await self._client.request("POST", PODS.path(self._namespace), query={"dryRun": "All"}, body=pod)
+        query = {"dryRun": "All", **STRICT}
+        created = await self._client.request("POST", PODS.path(self._namespace), query=query, body=pod)
         return json.loads(created)["spec"]
 
     async def webhook(self) -> AsyncIterator[Result]:
