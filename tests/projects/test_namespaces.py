@@ -134,17 +134,24 @@ async def test_doctor_names_the_namespaces_that_lack_the_registry_secret(site):
 
 
 @pytest.mark.parametrize("spec", [{"hard": {"memory": "8GB"}}, {"hrad": {}}, {"hard": {"cpus": "1"}}])
-async def test_a_mistake_in_the_template_is_reported_and_stops_no_working_project(site, spec):
+async def test_a_refused_object_holds_new_work_and_the_other_objects_apply(site, spec):
+    async def finding():
+        async with httpx.AsyncClient(timeout=60) as http:
+            return (await http.post(f"{site.url}/wingbeat/doctor", json={})).json()["findings"]["projects"]
+
     await site.start()
-    await site.finishes(await site.run("before"))
-    quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "extra"}, "spec": spec}
-    await site.start(objects=[quota], overrides={"Default": {}})
-    await site.finishes(await site.run("after"))
-    async with httpx.AsyncClient(timeout=60) as http:
-        level, detail, _ = (await http.post(f"{site.url}/wingbeat/doctor", json={})).json()["findings"]["projects"]
-    assert level == "WARN" and "ResourceQuota extra" in detail and "Default, which is not a project" in detail
-    await site.add_project("new")
-    await site.reports(await site.run("waits", "new"), "is not set up (ResourceQuota extra")
+    await site.runs(before := await site.run("before"))
+    quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "wingbeat"}, "spec": spec}
+    await site.start(objects=[quota], ingressFrom=["monitoring"])
+    await site.reports(after := await site.run("after"), "is not set up (ResourceQuota wingbeat")
+    assert "monitoring" in site.kubectl(f"get networkpolicy wingbeat -n {site.namespace()} -o json")
+    await site.finishes(before)
+    level, _, todo = await finding()
+    assert level == "FAIL" and "ResourceQuota wingbeat" in todo
+    await site.start(overrides={"Default": {}})
+    await site.finishes(after)
+    level, detail, _ = await finding()
+    assert level == "WARN" and "Default, which is not a project" in detail
 
 
 async def test_a_full_quota_is_a_wait_and_a_deadlock_is_named(site):

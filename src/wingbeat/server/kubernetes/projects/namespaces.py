@@ -161,8 +161,9 @@ class ProjectNamespaces:
         try:
             if problem := await self._check_namespace(project):
                 return problem
-            if managed and self._leading() and project not in self._applied:
-                await self._apply_template(project)
+            due = managed and self._leading() and project not in self._applied
+            if due and (refused := await self._apply_template(project)):
+                raise refused[0]
             account = json.loads(await self._client.request("GET", _ACCOUNTS.path(name, TASKS)))
             if self._leading() and project not in self._applied:
                 await self.secrets(project).refresh(self._template.config.shared_secrets)
@@ -207,17 +208,17 @@ class ProjectNamespaces:
         status = deployment.get("status", {})
         return bool(status.get("replicas", 0) > status.get("updatedReplicas", 0))
 
-    async def _apply_template(self, project: str) -> None:
-        """A mistake in the template does not stop a namespace that was set up before. Raises ApiError."""
-        try:
-            for body in self._template.objects(project):
-                await self._apply(project, body)
-        except ApiError as error:
+    async def _apply_template(self, project: str, **query: str) -> list[ApiError]:
+        """Returns the refusals. They keep back only the ServiceAccounts, without which no pod starts."""
+        refused: list[ApiError] = []
+        for body in self._template.objects(project):
+            if refused and body["kind"] == "ServiceAccount":
+                break
             try:
-                await self._client.request("GET", _ACCOUNTS.path(self.name(project), TASKS))
-            except ApiError:
-                raise error from None
-            log.warning("the cluster refuses the template of a project", project=project, error=str(error))
+                await self._apply(project, body, **query)
+            except ApiError as error:
+                refused.append(error)
+        return refused
 
     async def mistakes(self) -> list[str]:
         """What has no effect in the `projects` value. Call it when all namespaces are ready."""
@@ -225,11 +226,7 @@ class ProjectNamespaces:
         found = [f"`overrides` names {name}, which is not a project" for name in overrides if name not in projects]
         managed = list(filter(self._template.managed, projects))
         for project in [*(x for x in managed if x in overrides), *[x for x in managed if x not in overrides][:1]]:
-            try:
-                for body in self._template.objects(project):
-                    await self._apply(project, body, dryRun="All")
-            except ApiError as error:
-                found.append(f"the cluster refuses the {error}")
+            found += [f"the cluster refuses the {error}" for error in await self._apply_template(project, dryRun="All")]
         return list(dict.fromkeys(found))
 
     async def _check_namespace(self, project: str) -> str:
