@@ -40,3 +40,16 @@ async def test_a_server_without_app_authentication_accepts_only_private_apps(ser
         await serving.deploy("web", spec)
     spec.container.env.add(key="WINGBEAT_PRIVATE", value="1")
     assert (await serving.deploy("web", spec)).metadata.revision == 1
+
+
+async def test_an_app_that_other_server_settings_make_anonymous_is_stopped(start, make):
+    before = await start(requires_auth=True)
+    await disallow(before)
+    await before.deploy("web", make.spec())
+    await before.end()
+
+    serving = await start(requires_auth=False)
+    await serving.serving.lifecycle._reconciler.settle(serving.id("web"))
+    record = await serving.serving.lifecycle.get(serving.id("web"))
+    assert not record.running and not serving.backend.applied
+    assert any("app.disallow_anonymous forbids" in each.message for each in record.conditions)

@@ -88,7 +88,6 @@ class AppReconciler:
         self._latest: dict[AppId, asyncio.Task[None]] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
         self._observed: dict[AppId, Observation] = {}
-        self._warned: dict[AppId, dt.datetime] = {}
         self._starting = asyncio.Lock()
         self._started = False
         self._supervisor = Supervisor.active or Supervisor()
@@ -221,7 +220,11 @@ class AppReconciler:
             await self._db.write(lambda c: self._forget(c, app))
             self._observed.pop(app, None)
             self._latest.pop(app, None)
-            self._warned.pop(app, None)
+            return
+        forbidden = partial(violation, app=app, spec=record.spec, settings=self._settings)
+        if record.running and await self._db.read(forbidden):
+            await self._db.write(lambda c: self._stop_forbidden(c, app))
+            await self._carry_once(app)
             return
         if record.running:
             try:
@@ -231,20 +234,20 @@ class AppReconciler:
                 goes_on = "; the previous revision keeps serving" if (await self.look(app)).serving else ""
                 await self._tell(app, Told(S.DEPLOYMENT_STATUS_FAILED, message=f"{error}{goes_on}"))
                 return
-            await self._warn(record)
             await self._backend.apply(revision)
         else:
             await self._backend.stop(app)
         await self._report(app)
 
-    async def _warn(self, record: AppRecord) -> None:
-        """Once for each change of a record, which may be applied in several steps."""
-        if self._warned.get(app := record.id) == record.updated_at:
+    def _stop_forbidden(self, c: Connection, app: AppId) -> None:
+        """An app that was deployed by an earlier release, or under other server settings."""
+        record, at = records.find(c, app), self._clock()
+        if record is None or not (problem := violation(c, app, record.spec, self._settings)):
             return
-        self._warned[app] = record.updated_at
-        # Deployed by an earlier release, or under other server settings.
-        if problem := await self._db.read(partial(violation, app=app, spec=record.spec, settings=self._settings)):
-            log.warning("%s", problem)
+        log.warning("stopping an app: %s", problem)
+        told = Told(S.DEPLOYMENT_STATUS_FAILED, message=problem)
+        conditions = extend(record.conditions, told, at, revision=record.revision, deployment_id=record.deployment_id)
+        records.put(c, msgspec.structs.replace(record, running=False, restart=0, conditions=conditions, updated_at=at))
 
     def _forget(self, c: Connection, app: AppId) -> None:
         addresses.release(c, app, to_micros(self._clock()))
