@@ -12,7 +12,7 @@ from wingbeat.apps import AppId, Share
 from wingbeat.apps.knative import routing
 from wingbeat.apps.knative.ingress import Gateway
 from wingbeat.apps.knative.template import Templates, TemplateSettings
-from wingbeat.control.rpc.errors import InvalidRequest
+from wingbeat.control.rpc.errors import InvalidRequest, Taken
 from wingbeat.control.tenancy.projects import _insert
 from wingbeat.execution import Contract
 from wingbeat.execution.discovery import PATTERN_VARIABLE, alias_prefix
@@ -95,20 +95,29 @@ async def test_through_the_gateway_colliding_apps_are_both_found(with_projects):
         await serving.deploy("API", project="eu-search")
 
 
-async def test_an_existing_app_that_collides_keeps_its_url_and_gets_a_warning(with_projects, start, make):
+@pytest.mark.parametrize("aliases", [False, True])
+async def test_an_existing_app_that_collides_is_refused_until_the_other_is_deleted(with_projects, start, make, aliases):
     """On one machine, apps get the labels that 0.4.0 gave them everywhere."""
     before = await with_projects()
     await before.deploy("web")
     url = (await before.deploy("Web")).status.ingress.public_url
-    assert "discovery" not in (await before.until("Web", ACTIVE)).status.conditions[-1].message
     await before.end()
 
-    serving = await start(**knative())
+    serving = await start(**knative(namespaces=aliases, gateway=aliases))
+    lifecycle = serving.serving.lifecycle
+    with pytest.raises(ConnectError, match="belongs to another app"):
+        await serving.deploy("Web", make.spec(greeting="again"))
+    await lifecycle.stop(serving.id("Web"))
+    with pytest.raises(Taken, match="belongs to another app"):
+        await lifecycle.start(serving.id("Web"))
+    if not aliases:
+        await serving.deploy("web", make.spec(greeting="again"))
+
+    await lifecycle.delete(serving.id("web"))
     changed = await serving.deploy("Web", make.spec(greeting="again"))
     assert changed.status.ingress.public_url == url
     message = (await serving.until("Web", ACTIVE, changed.metadata.revision)).status.conditions[-1].message
-    assert "service discovery does not reach it" in message and "'web-default-development'" in message
-    assert "discovery" not in (await serving.until("web", ACTIVE)).status.conditions[-1].message
+    assert ("service discovery does not reach it" in message) != aliases
 
 
 async def test_a_tag_is_refused_unless_its_host_name_is_legal(with_projects):

@@ -70,11 +70,26 @@ def _discoverable_labels(c: Connection, app: AppId, internal: InternalName) -> l
             f"the app name {app.name!r} has a form that is reserved for service discovery; choose one that does not "
             "begin with 'app-', and deploy it again"
         )
-    # DNS ignores case, so these have the same alias.
-    twins = "project = ? AND domain = ? AND lower(name) = ?"
-    if c.query(f"SELECT 1 FROM apps WHERE {twins}", (app.project, app.domain, app.name.lower())):
+    if _has_twin(c, app):
         raise _internal_name_taken(app, internal)
     return found
+
+
+def _has_twin(c: Connection, app: AppId) -> bool:
+    """DNS ignores case, so twins have the same alias."""
+    twins = "project = ? AND domain = ? AND lower(name) = ? AND NOT (org = ? AND name = ?)"
+    values = (app.project, app.domain, app.name.lower(), app.org, app.name)
+    return bool(c.query(f"SELECT 1 FROM apps WHERE {twins}", values))
+
+
+def check_not_shadowed(c: Connection, app: AppId, internal: InternalName | None) -> None:
+    """Raises Taken if service discovery may reach another app in its place, as it can for one that got its label under
+    other settings."""
+    if internal is None:
+        return
+    shadowed = _has_twin(c, app) if internal.alias else find_owner(c, internal.name, "") not in (None, app)
+    if shadowed:
+        raise _internal_name_taken(app, internal)
 
 
 def _internal_name_taken(app: AppId, internal: InternalName) -> Taken:

@@ -167,9 +167,10 @@ class Lifecycle:
         records.put(c, record)
 
     def _admit(self, c: Connection, app: AppId, spec: bytes) -> None:
-        """Raises NotNow or InvalidRequest if the app may not run."""
+        """Raises NotNow, InvalidRequest or Taken if the app may not run."""
         check_not_archived(c, app.org, app.project)
         policy.admit(c, app, spec, self._settings)
+        addresses.check_not_shadowed(c, app, self._settings.internal_name(app))
 
     def _check_gpus(self, c: Connection, newest: Revision, others: set[int]) -> None:
         if self._settings.gpus is not None:
