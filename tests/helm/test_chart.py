@@ -279,6 +279,21 @@ def test_values_adapt_the_pod_to_a_platform():
     assert ("ServiceAccount", settings["default-service-account"]) == ("ServiceAccount", "123") in found
 
 
+def test_projects_and_their_builds_cannot_read_the_metrics():
+    def peers(**values):
+        found = objects(helm("template", "-n", "ml", values=BASE | {"monitoring": {"enabled": True}} | values))
+        rules = found["NetworkPolicy", "wingbeat"]["spec"]["ingress"]
+        return [rule.get("from") for rule in rules if {"port": 8081} in rule["ports"]]
+
+    outside = [
+        {"key": "wingbeat.dev/server", "operator": "DoesNotExist"},
+        {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": ["ml-builds"]},
+    ]
+    assert peers() == [[{"namespaceSelector": {"matchExpressions": outside}}]]
+    assert peers(networkPolicy={"monitoring": PEERS}) == [PEERS]
+    assert peers(**ONE_NAMESPACE) == [None]
+
+
 def test_annotations_stop_argo_cd_pruning_and_aks_edits():
     found = objects(helm("template", "-n", "ml", values=BASE | {"crd": True}))
     annotations = {kind: each["metadata"].get("annotations") for (kind, _), each in found.items()}

@@ -64,7 +64,7 @@ networkPolicy:
   enabled: true
   # Peers that may reach the API, besides this namespace. Empty: all if it is exposed, else none.
   clients: []
-  # Peers that may read metrics. Empty: all.
+  # Peers that may read metrics. Empty: all but projects and their builds.
   monitoring: []
 # With several replicas, evict only one at a time.
 disruptionBudget: true

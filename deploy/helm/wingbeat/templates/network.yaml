@@ -133,11 +133,26 @@ spec:
   ingress:
     - ports:
         - port: {{ toJson .Values.webhookPort }}
+    {{- if (or .Values.networkPolicy.monitoring (not $projects)) }}
     - ports:
         - port: 8081
       {{- if .Values.networkPolicy.monitoring }}
       from: {{ toJson .Values.networkPolicy.monitoring }}
       {{- end }}
+    {{- end }}
+    {{- if (and $projects (not .Values.networkPolicy.monitoring)) }}
+    - ports:
+        - port: 8081
+      from:
+        - namespaceSelector:
+            matchExpressions:
+              - key: "wingbeat.dev/server"
+                operator: "DoesNotExist"
+              - key: "kubernetes.io/metadata.name"
+                operator: "NotIn"
+                values:
+                  - {{ toJson $buildNamespace }}
+    {{- end }}
     {{- if $serve }}
     - ports:
         - port: 8090

@@ -29,6 +29,14 @@ from wingbeat.server.kubernetes.chart.values import Json
 
 _VERSION = "networking.k8s.io/v1"
 _PROJECTS = {"namespaceSelector": {"matchLabels": {LABEL_SERVER: NAMESPACE}}}
+_NO_PROJECT_CODE = {
+    "namespaceSelector": {
+        "matchExpressions": [
+            {"key": LABEL_SERVER, "operator": "DoesNotExist"},
+            {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": [BUILD_NAMESPACE]},
+        ]
+    }
+}
 _EXTERNAL = ~call("eq", value("service.type"), "ClusterIP")
 
 
@@ -78,9 +86,11 @@ def _ingress() -> Json:
 
 def _policy() -> Json:
     api, clients = [{"port": PORT}, {"port": DATA_PORT}], optional("networkPolicy.clients")
+    health, monitoring = [{"port": HEALTH_PORT}], optional("networkPolicy.monitoring")
     rules = [
         {"ports": [{"port": value("webhookPort")}]},  # No portable selector matches the API server.
-        {"ports": [{"port": HEALTH_PORT}], "from": optional("networkPolicy.monitoring")},
+        When(monitoring.condition | ~PROJECTS, {"ports": health, "from": monitoring}),
+        When(PROJECTS & ~monitoring.condition, {"ports": health, "from": [_NO_PROJECT_CODE]}),
         When(SERVE, {"ports": api, "from": [{"podSelector": {}}, When(PROJECTS, _PROJECTS)]}),
         When(PROJECTS & value("registry"), {"ports": [{"port": DATA_PORT}], "from": [_namespace(BUILD_NAMESPACE)]}),
         When(SERVE & (clients.condition | INGRESS | _EXTERNAL), {"ports": api, "from": clients}),

@@ -60,7 +60,9 @@ class NetworkPolicy(_Section, frozen=True):
         list[Json],
         _doc("Peers that may reach the API, besides this namespace. Empty: all if it is exposed, else none."),
     ] = []
-    monitoring: Annotated[list[Json], _doc("Peers that may read metrics. Empty: all.")] = []
+    monitoring: Annotated[
+        list[Json], _doc("Peers that may read metrics. Empty: all but projects and their builds.")
+    ] = []
 
 
 class ServiceAccount(_Section, frozen=True):
