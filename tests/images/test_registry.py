@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import inspect
 import json
 from functools import partial
 
@@ -40,10 +41,12 @@ async def serve(unused_tcp_port, monkeypatch):
     class ToLoopback(httpx.AsyncHTTPTransport):
         async def handle_async_request(self, request):
             url = request.url.copy_with(scheme="http", host="127.0.0.1", port=unused_tcp_port)
-            return await super().handle_async_request(httpx.Request(request.method, url, headers=request.headers))
+            local = httpx.Request(request.method, url, headers=request.headers, content=await request.aread())
+            return await super().handle_async_request(local)
 
     async def handle(request):
-        return handlers[-1](request)
+        response = handlers[-1](request)
+        return await response if inspect.isawaitable(response) else response
 
     handlers, client = [], partial(httpx.AsyncClient, trust_env=False)
     monkeypatch.setattr(httpx, "AsyncClient", lambda **options: client(transport=ToLoopback(), **options))
@@ -72,6 +75,35 @@ def docker_hub(request):
 async def test_docker_hub_is_found_under_each_of_its_names(serve, host, server):
     serve(docker_hub)
     assert await find(registry_at(f"{host}/team", server)) == f"{host}/team/shop@{DIGEST}"
+
+
+async def hub_api(request):
+    assert request.host == "hub.docker.com"
+    if request.path == "/v2/auth/token":
+        known = await request.json() == {"identifier": "ada", "secret": "lovelace"}
+        return web.json_response({"access_token": "t"}, status=200 if known else 401)
+    assert request.headers["authorization"] == "Bearer t"
+    name = request.path.removeprefix("/v2/namespaces/team/repositories/")
+    statuses = {"missing": 404, "busy": 503}
+    return web.json_response({"is_private": name == "private"}, status=statuses.get(name, 200))
+
+
+@pytest.mark.parametrize(
+    ("project", "password", "said"),
+    [
+        ("missing", "lovelace", "no private repository team/missing"),
+        ("public", "lovelace", "no private repository team/public"),
+        ("private", "expired", "status 401"),
+        ("busy", "lovelace", "status 503"),
+    ],
+)
+async def test_docker_hub_gets_a_push_only_to_a_private_repository(serve, project, password, said):
+    serve(hub_api)
+    await registry_at("docker.io/team").check_private("docker.io/team/private:tag")
+    await registry_at("example.com/team").check_private(f"example.com/team/{project}:tag")
+    with pytest.raises(RegistryError, match=said) as raised:
+        await registry_at("docker.io/team", password=lambda: password).check_private(f"docker.io/team/{project}:tag")
+    assert raised.value.permanent == (project != "busy")
 
 
 async def test_a_nested_path_on_docker_hub_is_explained(serve):

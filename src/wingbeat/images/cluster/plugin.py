@@ -104,6 +104,8 @@ class BuildPlugin(PodPlugin):
         try:
             found, own = await registry.find(target), await registry.logins()
             servers = await self._registry("").logins()
+            if force or not found:
+                await registry.check_private(target)
         except RegistryError as error:
             if error.permanent:
                 raise PermanentPluginError("RegistryRefused", str(error)) from error

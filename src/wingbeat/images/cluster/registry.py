@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import hashlib
 import json
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import httpx
@@ -17,6 +18,7 @@ TIMEOUT = 10.0
 _MANIFESTS = "application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json"
 _COMPONENT = re.compile(r"[a-z0-9]+((\.|_|-+)[a-z0-9]+)*")
 _HUB, _HUB_API = "docker.io", "registry-1.docker.io"
+_HUB_SITE = "https://hub.docker.com/v2"
 Logins = dict[str, dict[str, str]]
 """The `auths` of a Docker configuration."""
 
@@ -80,15 +82,46 @@ class Registry:
         api = _HUB_API if on_hub else self.host
         url = f"{'http' if self.insecure else 'https'}://{api}/v2/{path}/manifests/{tag}"
         login, headers = (await self.logins()).get(self.prefix), {"accept": _MANIFESTS}
+        async with self._session(url, repository) as http:
+            response = await http.get(url, headers=headers)
+            if response.status_code == 401:
+                headers |= await _authorize(http, response.headers.get("www-authenticate", ""), path, login)
+                response = await http.get(url, headers=headers)
+            if response.status_code == 404:
+                return ""
+            response.raise_for_status()
+        if _json(response).get("schemaVersion") != 2:
+            kind = response.headers.get("content-type", "something").partition(";")[0]
+            message = f"{url} answered with {kind} instead of a manifest: check `registry`, and any proxy on the way"
+            raise RegistryError(message, permanent=True)
+        return f"{repository}@sha256:{hashlib.sha256(response.content).hexdigest()}"
+
+    async def check_private(self, target: str) -> None:
+        """Raises RegistryError if a push would publish the image. Docker Hub creates public repositories by default."""
+        if _canonical(self.host) != _HUB:
+            return
+        repository = target.rpartition(":")[0]
+        account, _, name = repository.partition("/")[2].partition("/")
+        url = f"{_HUB_SITE}/namespaces/{account}/repositories/{name}"
+        login = (await self.logins()).get(self.prefix, {})
+        async with self._session(url, repository) as http:
+            user, _, password = base64.b64decode(login.get("auth", "")).decode().partition(":")
+            issued = await http.post(f"{_HUB_SITE}/auth/token", json={"identifier": user, "secret": password})
+            token = _json(issued.raise_for_status())["access_token"]
+            response = await http.get(url, headers={"authorization": f"Bearer {token}"})
+            if response.status_code == 404 or not _json(response.raise_for_status())["is_private"]:
+                raise RegistryError(
+                    f"Docker Hub has no private repository {account}/{name}, so a push could publish the project's "
+                    "code: create it as a private one, or make it private",
+                    permanent=True,
+                )
+
+    @contextlib.asynccontextmanager
+    async def _session(self, url: str, repository: str) -> AsyncIterator[httpx.AsyncClient]:
+        """Turns the errors of a query for `url` into RegistryError."""
         try:
             async with httpx.AsyncClient(timeout=TIMEOUT, follow_redirects=True) as http:
-                response = await http.get(url, headers=headers)
-                if response.status_code == 401:
-                    headers |= await _authorize(http, response.headers.get("www-authenticate", ""), path, login)
-                    response = await http.get(url, headers=headers)
-                if response.status_code == 404:
-                    return ""
-                response.raise_for_status()
+                yield http
         except httpx.HTTPStatusError as error:
             status = error.response.status_code
             check = f"check that `registrySecret` has a login for {repository}, and that its password has not expired"
@@ -97,11 +130,6 @@ class Registry:
             raise RegistryError(message, permanent=status < 500 and status != 429) from error
         except (httpx.HTTPError, ValueError, LookupError) as error:
             raise RegistryError(f"cannot query the registry at {url}: {error!r}") from error
-        if _json(response).get("schemaVersion") != 2:
-            kind = response.headers.get("content-type", "something").partition(";")[0]
-            message = f"{url} answered with {kind} instead of a manifest: check `registry`, and any proxy on the way"
-            raise RegistryError(message, permanent=True)
-        return f"{repository}@sha256:{hashlib.sha256(response.content).hexdigest()}"
 
 
 def _json(response: httpx.Response) -> dict[str, Any]:
