@@ -108,7 +108,9 @@ async def test_the_queue_of_a_run_replaces_its_tasks_unless_that_lifts_a_limit(p
 
 
 @pytest.mark.parametrize("as_child", [False, True], ids=["run", "child"])
-@pytest.mark.parametrize(("source", "count"), [(b"@env.task(queue='gpu')", 1), (b"import queue", 0)])
+@pytest.mark.parametrize(
+    ("source", "count"), [(b"queue = deque(['gpu'])", 1), (b"@env.task(queue='spot')", 1), (b"import queue", 0)]
+)
 async def test_a_run_says_that_a_deployment_without_the_plugin_may_have_lost_a_queue(
     plane, make, deploy, as_child, source, count
 ):
@@ -119,3 +121,22 @@ async def test_a_run_says_that_a_deployment_without_the_plugin_may_have_lost_a_q
     else:
         await plane.create("run", task_id=TASK)
     assert ["deploy the task again" in each for each in await warnings(plane)] == [True] * count
+
+
+@pytest.mark.parametrize("source", [b"@env.task(queue='gpu')", b'TaskEnvironment("env", queue = "tenant/acme")'])
+async def test_a_deployment_without_the_plugin_is_refused_if_its_code_names_a_limited_queue(
+    plane, make, deploy, source
+):
+    spec = await deploy(None, source)
+    for start in ({"task_id": TASK}, {"trigger_name": TRIGGER}):
+        with pytest.raises(ConnectError, match="deploy the task again"):
+            await plane.create("refused", **start)
+    await plane.create("run", task_spec=make.task_spec("env.parent"))
+    with pytest.raises(ConnectError, match="deploy the task again"):
+        await plane.enqueue("run", "child", task=TaskAction(id=TASK, spec=spec))
+
+    await plane.enqueue("run", "child", task=TaskAction(id=TASK, spec=spec, queue="gpu"))
+    await plane.create("named", task_id=TASK, run_spec=RunSpec(queue="gpu"))
+    await deploy("gpu", source)
+    await plane.create("deployed-again", task_id=TASK)
+    assert (await plane.store.get(plane.id("deployed-again"))).metadata.annotations[ANNOTATION_QUEUE] == "gpu"

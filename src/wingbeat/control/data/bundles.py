@@ -129,21 +129,25 @@ def _inspect_archive(storage: Storage, uri: str) -> str:
     return ""
 
 
-def may_contain(storage: Storage, uri: str, pattern: re.Pattern[bytes]) -> bool:
-    """False only for an archive with Python files, none of which has the pattern. Raises what `reading` does."""
-    has_source = False
+def find_in_source(storage: Storage, uri: str, pattern: re.Pattern[bytes]) -> tuple[set[bytes], bool]:
+    """What `findall` finds in an archive's Python files, and whether it has some and all were searched. Raises what
+    `reading` does."""
+    found: set[bytes] = set()
+    has_source = skipped = False
     with reading(storage, uri) as (_, pieces):
         try:
             reader: Any = TimedReader(pieces(0, -1), time.monotonic() + INSPECT_SECONDS)
             with tarfile.open(fileobj=reader, mode="r|*") as archive:
                 for member in archive:
                     if member.isfile() and member.name.endswith(".py") and (file := archive.extractfile(member)):
-                        if member.size > SEARCH_BYTES or pattern.search(file.read()):
-                            return True
-                        has_source = True
+                        if member.size > SEARCH_BYTES:
+                            skipped = True
+                        else:
+                            found.update(pattern.findall(file.read()))
+                            has_source = True
         except (OutOfTime, *BROKEN):  # Such as a pickle
-            return True
-    return not has_source
+            skipped = True
+    return found, has_source and not skipped
 
 
 def escapes(member: tarfile.TarInfo) -> str:

@@ -12,6 +12,7 @@ from wingbeat.control.data import bundles
 from wingbeat.control.data.blobs import bundle_uri
 from wingbeat.control.data.images import is_build
 from wingbeat.control.deployments.tasks import find_spec
+from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.settings import ControlSettings
 from wingbeat.database import Database
 from wingbeat.resources import TaskId
@@ -19,7 +20,8 @@ from wingbeat.scheduling.queues import configured_name
 from wingbeat.sdk.runtime.queues import QUEUE_KEY
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 
-_QUEUE_ARGUMENT = re.compile(rb"\bqueue\b[\"'\s]*[=:]")
+_QUEUE_ARGUMENT = re.compile(rb"\bqueue\b[\"'\s]*(?:=\s*f?[\"']([\w./-]+)|[=:])")
+"""Its group is the queue's name, if that is a literal."""
 _REMEMBERED = 1000
 
 
@@ -34,35 +36,42 @@ def queue_of_root(own: str, run_queue: str, settings: ControlSettings) -> str:
 class LostQueues:
     """Finds the deployed tasks whose queue the server never learnt, because the client's SDK was not patched.
 
-    The check errs towards a warning: it stays silent only if no queue is configured, or the task's code names none.
-    A bundle never changes, so each is read once.
+    A task whose code names a queue with a limit or a rate is refused. Code that only may name a queue gets a warning,
+    because `queue = ...` is common in other senses. A bundle never changes, so each is read once.
     """
 
     def __init__(self, db: Database, storage: Storage, settings: ControlSettings) -> None:
         self._db = db
         self._storage = storage
         self._settings = settings
-        self._names_queue: LRUCache[str, bool] = LRUCache(_REMEMBERED)
+        self._named: LRUCache[str, set[str]] = LRUCache(_REMEMBERED)
 
     async def warnings(self, task: TaskId | None, template: TaskTemplate) -> list[str]:
-        """For a task that is started without a queue."""
+        """For a task that is started without a queue. Raises InvalidRequest."""
         if QUEUE_KEY in template.config or not self._settings.queues or task is None or is_build(template):
             return []
-        if await self._db.read(lambda c: find_spec(c, task)) is None or not await self._may_name_queue(template):
+        if await self._db.read(lambda c: find_spec(c, task)) is None or not (named := await self._queues(template)):
             return []
-        return [
-            f"if task {task.name} names a queue, that queue does not apply: version {task.version} was deployed "
-            "without the client plugin of Wingbeat 0.5 or later, and the SDK alone does not send it; install the "
-            "plugin, and deploy the task again"
-        ]
+        cause = (
+            f"version {task.version} was deployed without the client plugin of Wingbeat 0.5 or later, and the SDK "
+            "alone does not send it; install the plugin, and deploy the task again"
+        )
+        for name in sorted(named):
+            if name and configured_name(name, self._settings.queues) in self._settings.limited_queues:
+                raise InvalidRequest(
+                    f"the code of task {task.name} names the queue {name!r}, whose limit would not apply: {cause}. "
+                    "Or name a queue for this run or call"
+                )
+        return [f"if task {task.name} names a queue, that queue does not apply: {cause}"]
 
-    async def _may_name_queue(self, template: TaskTemplate) -> bool:
+    async def _queues(self, template: TaskTemplate) -> set[str]:
+        """Those that the task's code names. An empty name stands for any that cannot be told."""
         if not (uri := bundle_uri(template)):
-            return True
-        if uri not in self._names_queue:
+            return {""}
+        if uri not in self._named:
             try:
-                found = await asyncio.to_thread(bundles.may_contain, self._storage, uri, _QUEUE_ARGUMENT)
+                found, complete = await asyncio.to_thread(bundles.find_in_source, self._storage, uri, _QUEUE_ARGUMENT)
             except (ObjectMissing, OutsideStorage, StorageUnavailable):
-                return True
-            self._names_queue[uri] = found
-        return self._names_queue[uri]
+                return {""}
+            self._named[uri] = {name.decode() for name in found} | (set() if complete else {""})
+        return self._named[uri]
