@@ -1,6 +1,8 @@
 """A setting has the same name, syntax and file key under `up`, `serve` and `controller`."""
 
+import re
 from importlib.metadata import EntryPoint
+from pathlib import Path
 
 import pytest
 
@@ -8,7 +10,8 @@ from wingbeat.cli.options import as_arguments, settings_of
 from wingbeat.cli.root import cli
 from wingbeat.plugins import loading
 from wingbeat.settings.fields import NAMES
-from wingbeat.settings.model import SettingsError, load_settings
+from wingbeat.settings.model import Settings, SettingsError, load_settings
+from wingbeat.settings.retired import RETIRED_NAMES
 
 
 @pytest.fixture
@@ -73,11 +76,25 @@ def test_a_plugin_that_needs_a_machine_is_skipped_on_a_cluster(monkeypatch):
     assert loading.load_plugins(services) == ["it"]
 
 
-def test_likely_mistakes_get_a_warning(config, monkeypatch):
-    monkeypatch.setenv("WINGBEAT_GC_TLL", "3h")
-    monkeypatch.setenv("WINGBEAT_SERVICE_HOST", "set by Kubernetes")
-    (typo,) = load_settings({"keep_logs": "30d"}, config, "serve").warnings()
-    assert "did you mean WINGBEAT_GC_TTL?" in typo
+@pytest.mark.parametrize(
+    ("typo", "meant"), [("ISOLATON", "ISOLATION"), ("GC_TLL", "GC_TTL"), ("DAT_PORT", "DATA_PORT")]
+)
+def test_a_misspelt_variable_is_refused(config, monkeypatch, typo, meant):
+    monkeypatch.setenv(f"WINGBEAT_{typo}", "1")
+    with pytest.raises(SettingsError, match=f"did you mean WINGBEAT_{meant}"):
+        load_settings({}, config, "serve")
+
+
+def test_documented_and_retired_variables_and_those_of_kubernetes_services_are_accepted(config, monkeypatch):
+    pages = (Path(__file__).parents[2] / "docs").rglob("*.md")
+    documented = {name for page in pages for name in re.findall(r"\bWINGBEAT_(\w+)", page.read_text())}
+    services = ("APPS", "WEBHOOK", "DATABASE", "DATA_ENDPOINT", "SLURM_DEFAULT_QUEUE")
+    links = ("SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_HTTP", "PORT", "PORT_80_TCP", "PORT_80_TCP_ADDR")
+    injected = {f"{service}_{link}" for service in services for link in links}
+    for name in {*documented, *injected, *map(str.upper, RETIRED_NAMES)}:
+        if name.lower() not in (*Settings.model_fields, "config"):
+            monkeypatch.setenv(f"WINGBEAT_{name}", "tcp://10.0.0.1:80" if name.endswith("PORT") else "1")
+    load_settings({}, config, "serve")
 
 
 def test_the_one_address_that_the_sdk_rewrites_in_links_gets_a_warning(config):

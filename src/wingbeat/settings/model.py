@@ -47,6 +47,8 @@ _NOT_A_DATABASE = re.compile(
     r"(?!postgres(ql)?://|sqlite:///|\.{0,2}/)(.*://|[^/]*:.*@|(.* )?(password|dbname|host)=)", re.S
 )
 """A mistyped URL or a libpq connection string, which would otherwise become the name of an SQLite file."""
+_SERVICE_LINK = re.compile(r"^\w+(_SERVICE_(HOST|PORT)\w*=|_PORT_\d+_\w+=|_PORT=(tcp|udp|sctp)://)")
+"""What Kubernetes sets in a pod for each Service of its namespace."""
 
 
 class SettingsError(Exception):
@@ -91,12 +93,6 @@ class Settings(AllFields, BaseSettings):
             yield f"ignoring settings that only other commands use: {', '.join(self.ignored)}"
         if (self.pods or self.flyte_config) and self.imported.ignored:
             yield self.imported.report
-        names = [name.upper() for name in (*type(self).model_fields, "config")]
-        for name in (each.removeprefix(ENV_PREFIX) for each in os.environ if each.startswith(ENV_PREFIX)):
-            if name.lower() in RETIRED_NAMES:
-                yield f"ignoring {ENV_PREFIX}{name}: this setting no longer exists"
-            elif name.upper() not in names and (near := difflib.get_close_matches(name, names, 1, cutoff=0.8)):
-                yield f"ignoring {ENV_PREFIX}{name}; did you mean {ENV_PREFIX}{near[0]}?"
         for name in ("queues", "queue_rates", "run_limits"):
             queues = Counter(item.partition("=")[0].strip() for item in getattr(self, name))
             yield from (f"{name} has {queue!r} {n} times; the last counts" for queue, n in queues.items() if n > 1)
@@ -356,7 +352,7 @@ def load_settings(
     """The effective settings. `flags` are those of the command line (None is "not given"). With `partial`, required
     settings may be missing. Raises SettingsError."""
     layers: list[tuple[str, dict[str, Any]]] = []
-    warnings: list[str] = []
+    warnings = _check_variables()
     given = {name: value for name, value in (flags or {}).items() if value is not None and value != ()}
     layers.append(("command line", given))
     environment = EnvSettingsSource(Settings)()
@@ -407,6 +403,21 @@ def load_settings(
     settings._load_warnings.extend(warnings)
     settings._config_file = config and config.expanduser()
     return settings
+
+
+def _check_variables() -> list[str]:
+    """Warnings for retired settings. Raises SettingsError for a misspelt one; other variables share the prefix."""
+    warnings = []
+    names = [name.upper() for name in (*Settings.model_fields, "config")]
+    for variable, value in os.environ.items():
+        name = variable.removeprefix(ENV_PREFIX).upper()
+        if not variable.startswith(ENV_PREFIX) or name in names or _SERVICE_LINK.search(f"{variable}={value}"):
+            continue
+        if name.lower() in RETIRED_NAMES:
+            warnings.append(f"ignoring {variable}: this setting no longer exists")
+        elif value and (near := difflib.get_close_matches(name, names, 1, cutoff=0.8)):
+            raise SettingsError(f"{variable} is not a setting; did you mean {ENV_PREFIX}{near[0]}? Correct or unset it")
+    return warnings
 
 
 def _without_retired(layer: str, values: dict[str, Any], warnings: list[str]) -> dict[str, Any]:
