@@ -10,19 +10,33 @@ from flyteidl2.common.phase_pb2 import ACTION_PHASE_FAILED
 from flyteidl2.workflow.run_service_pb2 import GetActionDetailsResponse
 from tests.remote.test_plugin import run
 
-from wingbeat.sdk.client.protocol import SERVER_HEADER
+from wingbeat.plugins.pod.replay import HOOKS
+from wingbeat.sdk.bundle import library
+from wingbeat.sdk.client.routes import SERVER_HEADER
 
 PROGRAMS = Path(__file__).with_name("programs")
 ASK = """
-import asyncio, sys, flyte
+import asyncio, pathlib, sys, zlib, flyte
+{before}
 flyte.init(endpoint="127.0.0.1:{port}", insecure=True, project="p", domain="d")
-assert "flyte.remote._action" not in sys.modules, "the plugin slows the client's start"
+{after}
 details = flyte.remote.ActionDetails.get(run_name="r", name="a0")
 try:
     print(asyncio.run(details.outputs()))
 except flyte.errors.BaseRuntimeError as error:
     print(error.code, error)
 """
+CLIENT = {"before": "", "after": 'assert "flyte.remote._action" not in sys.modules, "the plugin slows the start"'}
+POD = {
+    "before": """
+sys.modules["wingbeat"] = None
+import flyte.types
+flyte.types.entry_points = lambda **_: []
+exec(zlib.decompress(pathlib.Path("hooks").read_bytes()), {})
+sys.modules["_wingbeat.sdk.replay.hooks"].install()
+""",
+    "after": "",
+}
 
 
 @pytest.mark.client
@@ -55,7 +69,9 @@ def test_no_shape_of_the_sdks_methods_makes_the_outputs_of_a_failed_run_none(ser
     [({}, "ActionOutputs()"), ({SERVER_HEADER: "1"}, "Oops Run r has no outputs, because it failed. its own error")],
     ids=["another server", "Wingbeat without its console"],
 )
-def test_only_a_wingbeat_server_makes_it_raise(headers, printed, tmp_path):
+@pytest.mark.parametrize("setup", [CLIENT, POD], ids=["client", "pod"])
+def test_only_a_wingbeat_server_makes_it_raise(setup, headers, printed, tmp_path):
+    (tmp_path / "hooks").write_bytes(library(HOOKS))
     failed = GetActionDetailsResponse()
     failed.details.id.run.name, failed.details.status.phase = "r", ACTION_PHASE_FAILED
     failed.details.error_info.code, failed.details.error_info.message = "Oops", "its own error"
@@ -82,7 +98,7 @@ def test_only_a_wingbeat_server_makes_it_raise(headers, printed, tmp_path):
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
-            words, _ = run(ASK.format(port=server.server_port), tmp_path)
+            words, _ = run(ASK.format(port=server.server_port, **setup), tmp_path)
         finally:
             server.shutdown()
     assert " ".join(words) == printed

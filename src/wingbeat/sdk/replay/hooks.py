@@ -18,6 +18,10 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any, NamedTuple
 
+from ..client.outputs import FEATURE as OUTPUTS
+from ..client.outputs import NEEDS as OUTPUT_NEEDS
+from ..client.outputs import WAITING, WAITING_NEEDS, install_waiting
+from ..client.outputs import install as install_outputs
 from ..guards import SdkIncompatible, install_or_refuse, refusal, refuse_calls
 from ..needs import replace, replace_coroutine, unmet
 from ..runtime.bucket_objects import FEATURE as OBJECTS
@@ -497,6 +501,8 @@ def install() -> str:
         install_or_refuse(UPLOADS, UPLOAD_NEEDS, install_uploads)
         install_or_refuse(OBJECTS, OBJECT_NEEDS, install_objects)
         install_or_refuse(VALUES, VALUE_NEEDS, install_values)
+        install_or_refuse(OUTPUTS, OUTPUT_NEEDS, install_outputs)
+        install_or_refuse(WAITING, WAITING_NEEDS, install_waiting)
         install_call_specs()
         install_passed_frames()
         install_aborts()
