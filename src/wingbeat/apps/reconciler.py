@@ -221,8 +221,8 @@ class AppReconciler:
             self._observed.pop(app, None)
             self._latest.pop(app, None)
             return
-        forbidden = partial(violation, app=app, spec=record.spec, settings=self._settings)
-        if record.running and await self._db.read(forbidden):
+        problem = await self._db.read(partial(violation, app=app, spec=record.spec, settings=self._settings))
+        if record.running and problem:
             await self._db.write(lambda c: self._stop_forbidden(c, app))
             await self._carry_once(app)
             return
