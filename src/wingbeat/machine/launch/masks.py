@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from wingbeat.machine.launch.handle import Handle
 from wingbeat.machine.launch.lifecycle import Event, Lost, Terminate
-from wingbeat.machine.pool.connection import ZygoteError
+from wingbeat.machine.pool.connection import ZygoteError, ZygoteRefusal
 from wingbeat.machine.protocol import APP_TOKEN
 from wingbeat.resources import RunId
 
@@ -54,7 +54,11 @@ class LogMasks:
             return
         try:
             response = await handle.zygote.request("mask", token=handle.spec.token, masks=_encoded(new))
-        except ZygoteError as error:  # It is gone or stuck, or an earlier release has started it.
+        except ZygoteError as error:
+            if isinstance(error, ZygoteRefusal) and not handle.spec.shared:
+                # An earlier release has started it. It masks its own secrets, and its inputs were fixed before.
+                handle.masked |= new
+                return
             why = f"its supervisor could not mask the secrets of its run: {error}"
             # Terminating waits for the fork, which may be waiting for these values.
             end = Terminate(why, grace=0) if handle.forked.is_set() else Lost(why)

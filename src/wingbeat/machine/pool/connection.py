@@ -25,6 +25,10 @@ class ZygoteError(Exception):
     """A zygote did not start, did not answer, or refused."""
 
 
+class ZygoteRefusal(ZygoteError):
+    """The zygote has responded with an error."""
+
+
 class Zygote:
     """A connection to one zygote."""
 
@@ -103,7 +107,7 @@ class Zygote:
         finally:
             self._answers.pop(number, None)
         if not message.get("ok"):
-            raise ZygoteError(str(message.get("error", "refused")))
+            raise ZygoteRefusal(str(message.get("error", "refused")))
         return message
 
     def forget(self, token: str) -> None:
