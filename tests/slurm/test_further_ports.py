@@ -32,18 +32,19 @@ def supervise():
     while select.select([calls.descriptor], [], []) and calls.answer():
         pass
 
-def echo(client):
+def echo(address, wrap=lambda client: client):
     with contextlib.suppress(ConnectionError):
+        client = wrap(socket.create_connection(address))
         client.send(b"served")
         return client.recv(10).decode() or "refused"
     return "refused"
 
 threading.Thread(target=supervise, daemon=True).start()
 further = ("127.0.0.1", int(ours.recv(10)))
-print(echo(tunnel.tls_context(certificate).wrap_socket(socket.create_connection(("127.0.0.1", opened.port)))))
-print(echo(socket.create_connection(further)))
+print(echo(("127.0.0.1", opened.port), tunnel.tls_context(certificate).wrap_socket))
+print(echo(further))
 port_guard.peer_uid = lambda *ends: os.geteuid() + 1
-print(echo(socket.create_connection(further)), flush=True)
+print(echo(further), flush=True)
 os._exit(0)
 """
 
