@@ -12,7 +12,7 @@ from tests.remote.test_plugin import run
 
 from wingbeat.plugins.pod.replay import HOOKS
 from wingbeat.sdk.bundle import library
-from wingbeat.sdk.client.routes import SERVER_HEADER
+from wingbeat.sdk.remote.routes import SERVER_HEADER
 
 PROGRAMS = Path(__file__).with_name("programs")
 ASK = """

@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from wingbeat.sdk.client.following.source import server_message as server_message
+from wingbeat.sdk.remote.errors import server_message as server_message
 
 FAILURES = (OSError, http.client.HTTPException)
 _JSON = {"content-type": "application/json"}

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from wingbeat.cli.retrying import up_with
 from wingbeat.cli.terminal import echo, style
-from wingbeat.sdk.client.following.source import RequestError
+from wingbeat.sdk.remote.errors import RequestError
 from wingbeat.sdk.text.commands import command as command
 
 if TYPE_CHECKING:

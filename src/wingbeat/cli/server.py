@@ -29,7 +29,7 @@ from wingbeat.cli.selecting import select
 from wingbeat.cli.target import find_target, is_local, refuse_unclear_target, serves
 from wingbeat.cli.terminal import echo
 from wingbeat.common.text import safe
-from wingbeat.sdk.client.following import source
+from wingbeat.sdk.remote import errors as remote
 from wingbeat.sdk.text.advice import adapted
 
 TIMEOUT_SECONDS = 60.0
@@ -41,11 +41,11 @@ T = TypeVar("T")
 Decorator = Callable[[Callable[..., None]], Callable[..., None]]
 
 
-class Unreachable(CliError, source.Unreachable):
+class Unreachable(CliError, remote.Unreachable):
     """The server did not respond, or cannot serve the request now."""
 
 
-class NotFound(CliError, source.NotFound):
+class NotFound(CliError, remote.NotFound):
     """The server has no such route, or no such object."""
 
 

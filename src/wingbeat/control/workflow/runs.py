@@ -56,7 +56,7 @@ from wingbeat.resources import (
     TaskId,
     normalize_org,
 )
-from wingbeat.sdk.client.routes import SERVER_HEADER
+from wingbeat.sdk.remote.routes import SERVER_HEADER
 from wingbeat.sdk.text import advice
 
 RUN_ORDER = (Order("created_at", True),)

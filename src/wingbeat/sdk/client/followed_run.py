@@ -13,6 +13,8 @@ from flyte._initialize import get_init_config
 from flyte.syncify import syncify
 
 from ..recovery_keys import LABEL_RECOVER_FROM
+from ..remote.errors import NotFound
+from ..remote.routes import ActionRoutes
 from ..text.commands import Selection
 from ..text.printing import echo, style, unstyled
 from ..text.terminal_text import safe
@@ -20,10 +22,8 @@ from .following import ending
 from .following.follower import Follower, View, make_view
 from .following.responses import Ending
 from .following.reuse import reuse_lines
-from .following.source import NotFound
 from .notebooks import is_notebook, with_source_lines
 from .plans import shown_plans
-from .routes import ActionRoutes
 
 OUTAGE_SECONDS = 60.0
 """After that long without the server, the SDK's own wait takes over, and raises if the outage goes on."""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from .. import bundle_credentials, bundle_imports, bundle_links
 from ..needs import PLAIN_HTTP
+from ..remote import outputs, routes
 from ..runtime import bucket_objects, folder_uploads, packages
-from . import build_folder, code_sandbox, outputs, package_loading, routes, starts
+from . import build_folder, code_sandbox, package_loading, starts
 
 LOGIN = (
     "def flyte.remote._client.auth._authenticators.factory:get_async_authenticator(insecure_skip_verify,auth_type)",

@@ -11,13 +11,13 @@ from flyteidl2.common.identifier_pb2 import ActionIdentifier, RunIdentifier
 
 from ..needs import replace
 from ..recovery_keys import LABEL_RECOVER_FROM, LABEL_RERUN, LABEL_REUSE, LABEL_REUSE_UNCHANGED
+from ..remote.routes import ActionRoutes
 from ..text.printing import echo
 from ..text.terminal_text import safe
 from .following.reuse import Plan, fetch_plan, plan_lines
 from .following.tree import ROOT
 from .launcher import in_thread
 from .notebooks import is_notebook
-from .routes import ActionRoutes
 
 _OPTIONS_AS_LABELS = (
     f"  Here, options are labels: {LABEL_REUSE}=TASK,TASK, {LABEL_RERUN}=TASK,TASK and {LABEL_REUSE_UNCHANGED}=true"

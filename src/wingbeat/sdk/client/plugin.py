@@ -10,10 +10,11 @@ from collections.abc import Callable
 
 from .. import bundle_credentials, bundle_imports, bundle_links, internals
 from ..guards import refuse_calls
+from ..remote import outputs
 from ..runtime import bucket_objects, folder_uploads, packages, queues
 from ..runtime.deferred import after_import
 from ..values import hooks as values
-from . import build_folder, code_sandbox, outputs, package_loading, speedups
+from . import build_folder, code_sandbox, package_loading, speedups
 from .internals import COMMAND_INPUTS
 
 

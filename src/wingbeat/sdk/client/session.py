@@ -11,8 +11,8 @@ from urllib.parse import unquote
 
 from connectrpc.client import ResponseMetadata
 
+from ..remote.routes import accessed
 from .protocol import RETURNS_URIS, STORAGE_HEADER, use_server_uris
-from .routes import accessed
 
 
 class _Interceptor:

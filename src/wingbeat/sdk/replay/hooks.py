@@ -18,12 +18,12 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from ..client.outputs import FEATURE as OUTPUTS
-from ..client.outputs import NEEDS as OUTPUT_NEEDS
-from ..client.outputs import WAITING, WAITING_NEEDS, install_waiting
-from ..client.outputs import install as install_outputs
 from ..guards import SdkIncompatible, install_or_refuse, refusal, refuse_calls
 from ..needs import replace, replace_coroutine, unmet
+from ..remote.outputs import FEATURE as OUTPUTS
+from ..remote.outputs import NEEDS as OUTPUT_NEEDS
+from ..remote.outputs import WAITING, WAITING_NEEDS, install_waiting
+from ..remote.outputs import install as install_outputs
 from ..runtime.bucket_objects import FEATURE as OBJECTS
 from ..runtime.bucket_objects import NEEDS as OBJECT_NEEDS
 from ..runtime.bucket_objects import install as install_objects

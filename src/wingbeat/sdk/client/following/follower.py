@@ -12,12 +12,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Protocol
 
+from ...remote.errors import NotFound, RequestError, Unreachable
 from ...text.advice import adapted
 from ...text.terminal_text import safe
 from .output import LogReader
 from .plain import PlainView
 from .responses import Output
-from .source import NotFound, RequestError, RunSource, Unreachable
+from .source import RunSource
 from .tree import ROOT, WAITING, Calls, Line, Node, Tree
 
 PAGE = 2000

@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypedDict
 
 from ...recovery_keys import ANNOTATION_PLAN
+from ...remote.errors import RequestError
 from ...text.printing import echo, style
 from ...text.terminal_text import safe
-from .source import RequestError, RunSource
+from .source import RunSource
 from .tree import ROOT
 
 SHOWN = 12

@@ -11,7 +11,7 @@ from importlib import import_module
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from .following.source import NotFound, RequestError, Unreachable, server_message
+from .errors import NotFound, RequestError, Unreachable, server_message
 
 SERVER_HEADER = "wingbeat-server"
 """Response header of GetActionDetails, by which a client tells Wingbeat from other servers."""
