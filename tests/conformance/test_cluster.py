@@ -42,7 +42,6 @@ def test_tasks_of_a_node_that_lost_its_power_start_again_when_it_is_back(server,
     ended(server, waiting)
 
 
-@pytest.mark.submits("hello", "main", "--n", "50", options=("--name", "fifty"))
 @pytest.mark.parametrize("task", ["burst", "evenly", "burst_in_a_worker"])
 def test_a_log_that_the_kubelet_rotates_is_complete(server, task):
     rotated, run = {*server.node.folder.glob("log/pods/*/*/0.log.*")}, task.replace("_", "-")
@@ -54,6 +53,7 @@ def test_a_log_that_the_kubelet_rotates_is_complete(server, task):
         assert "the end" in log and "missing" not in log
 
 
+@pytest.mark.submits("hello", "main", "--n", "50", options=("--name", "fifty"))
 def test_fifty_children_run_side_by_side(outcome):
     assert outcome.outputs == [sum(n * n for n in range(50))]
     assert len(outcome.named("square")) == 50
