@@ -66,13 +66,18 @@ async def starts_a_run() -> str:
     return "raised twice"
 
 
+def call(method, *arguments):
+    """Methods of details are coroutine functions, or in newer SDKs have one as `aio`."""
+    return asyncio.run(getattr(method, "aio", method)(*arguments))
+
+
 def ways_to_outputs(run):
     details = (flyte.remote.RunDetails.get(run.name), flyte.remote.ActionDetails.get(run_name=run.name, name="a0"))
     for method, arguments in (("outputs", ()), ("output_literals", ()), ("typed_outputs", ({"o0": int},))):
         yield lambda m=method, a=arguments: getattr(run, m)(*a)
-        yield lambda m=method, a=arguments: asyncio.run(getattr(run, m).aio(*a))
+        yield lambda m=method, a=arguments: call(getattr(run, m), *a)
         for each in details:
-            yield lambda m=method, a=arguments, d=each: asyncio.run(getattr(d, m)(*a))
+            yield lambda m=method, a=arguments, d=each: call(getattr(d, m), *a)
 
 
 def check(run, kind, *texts):
@@ -100,7 +105,7 @@ def main():
     check(aborted, errors.RuntimeUserError, "has not finished; call wait()")
     aborted.abort("not needed")
     early = flyte.remote.ActionDetails.get(run_name=answered.name, name="a0")
-    asyncio.run(early.inputs())  # The SDK now has None in its cache of outputs.
+    call(early.inputs)  # The SDK now has None in its cache of outputs.
     question = question_of(answered)
     flyte.remote.Condition.get("number", run_name=answered.name, action_name=question.pb2.metadata.parent).signal(7)
     for run in (failed, late, empty, starter, aborted, answered, translated):
@@ -112,13 +117,13 @@ def main():
     cause = f"Task divide (action {child.name}) failed first", "return 1 / x", "ZeroDivisionError"
     check(failed, errors.RuntimeUserError, "because it failed", *cause)
     with raises(errors.RuntimeUserError, f"Action {child.name} of run {failed.name}", *cause):
-        asyncio.run(asyncio.run(child.details()).outputs())
+        call(call(child.details).outputs)
     with raises(errors.RuntimeUserError, "Task divide", "Then task translates failed", "its own error"):
         translated.outputs()
     check(late, errors.TaskTimeoutError, "because it timed out", "Task times_out")
     check(aborted, errors.ActionAbortedError, "not needed")
     assert (tuple(empty.outputs()), empty.output_literals()) == ((None,), {}), empty.outputs()
-    assert answered.outputs()[0] == asyncio.run(early.outputs())[0] == 7
+    assert answered.outputs()[0] == call(early.outputs)[0] == 7
     assert starter.outputs()[0] == "raised twice"
     print(failed.name)
 
