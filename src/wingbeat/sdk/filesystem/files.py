@@ -13,7 +13,6 @@ from typing import Any
 from . import staging, trees
 from .writes import AtomicWrite
 
-_CHECKPOINT = "/_flytecheckpoints"
 _INLINE_BYTES = 1 << 18
 """Smaller reads and writes take less time than handing them to a thread."""
 
@@ -26,8 +25,6 @@ class Upload(AtomicWrite, io.FileIO):
         if "x" in mode and replaces:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), target)
         staging.prepare(target)
-        # A power failure must not cost the previous version, nor leave a truncated checkpoint.
-        self.durable = replaces or target.endswith(_CHECKPOINT)
         self._staged, descriptor = staging.new_file(root, permissions, os.path.splitext(target)[1][:32], target)
         self._pid = os.getpid()
         super().__init__(descriptor, "r+b" if "+" in mode else "wb")
@@ -53,8 +50,7 @@ class Upload(AtomicWrite, io.FileIO):
         try:
             self.check_interrupted()
             if self.complete:
-                if self.durable:
-                    os.fsync(self.fileno())
+                os.fsync(self.fileno())
                 staging.publish(self._staged, self._target)
                 published, self.name = True, self._target
         finally:
@@ -152,8 +148,9 @@ class AsyncFile:
             self._file.close()
             return _Done()
         self._upload.check_interrupted()
-        if self._upload.durable and self._upload.complete:
-            return asyncio.to_thread(self._file.close)
+        if self._upload.complete:
+            # It starts even if nobody awaits it, and keeps `self` alive, whose end would discard the upload.
+            return asyncio.get_running_loop().run_in_executor(None, lambda: self._file.close())
         self._file.close()
         return _Done()
 

@@ -1,4 +1,5 @@
 """Atomic writes to a storage folder: content is staged in its `.incoming` folder, then renamed into place.
+It is synced in between, because a power failure could otherwise leave an empty file under the final name.
 
 Each entry is named after its owner (`owners.py`), and the server removes it once that has ended. A writer that loses
 any part of its entry fails.
@@ -98,8 +99,21 @@ def publish(staged: str, target: str) -> None:
         os.unlink(staged)
 
 
+def _sync(staged: str, target: str) -> None:
+    try:
+        descriptor = os.open(staged, os.O_RDONLY)
+    except FileNotFoundError:
+        raise _lost(target) from None
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def _publish_folder(staged: str, target: str, names: Sequence[str]) -> None:
     """Move the files `names` of a staged folder below `target`: all at once if it is new, otherwise one by one."""
+    for name in names:
+        _sync(os.path.join(staged, name), target)
     with contextlib.suppress(OSError):
         os.makedirs(os.path.dirname(target), exist_ok=True)
         os.rename(staged, target)
@@ -176,4 +190,5 @@ def library_output(root: str, target: str) -> Iterator[str]:
             _publish_folder(staged, target, names)
         elif is_file:
             prepare(target)
+            _sync(staged, target)
             publish(staged, target)

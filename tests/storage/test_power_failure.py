@@ -1,0 +1,96 @@
+"""A power failure leaves an object whole or missing. The SDK would read empty outputs as None, and empty inputs as
+the task's defaults."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+
+from wingbeat.sdk.filesystem import staging
+from wingbeat.sdk.filesystem.folder import FolderFileSystem
+from wingbeat.storage import FolderStorage
+
+
+@pytest.fixture
+def survivors(monkeypatch):
+    """By file name: how many bytes were on the disk when it was published."""
+    synced, found = {}, {}
+
+    def fsync(descriptor):
+        info = os.fstat(descriptor)
+        synced[info.st_ino] = info.st_size
+
+    def observed(rename):
+        def publish(source, target):
+            rename(source, target)
+            for path in (Path(target), *Path(target).rglob("*")):
+                if path.is_file():
+                    found[path.name] = synced.get(path.stat().st_ino, 0)
+
+        return publish
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    monkeypatch.setattr(os, "replace", observed(os.replace))
+    monkeypatch.setattr(os, "rename", observed(os.rename))
+    return found
+
+
+async def written(root, local):
+    with FolderFileSystem().open(f"{root}/new/object", "wb") as file:
+        file.write(b"whole")
+
+
+async def written_asynchronously(root, local):
+    async with await FolderFileSystem().open_async(f"{root}/new/object", "wb") as file:
+        await file.write(b"whole")
+
+
+async def uploaded(root, local):
+    FolderFileSystem().put(f"{local}/sub/object", f"{root}/new/object")
+
+
+async def uploaded_in_a_folder(root, local):
+    FolderFileSystem().put(local, f"{root}/new", recursive=True)
+
+
+async def written_by_a_library(root, local):
+    with staging.library_output(root, f"{root}/new/object") as path:
+        Path(path).write_text("whole")
+
+
+async def written_by_a_library_in_a_folder(root, local):
+    with staging.library_output(root, f"{root}/new") as path:
+        Path(path).mkdir()
+        Path(path, "object").write_text("whole")
+
+
+@pytest.mark.parametrize(
+    "store",
+    [
+        written,
+        written_asynchronously,
+        uploaded,
+        uploaded_in_a_folder,
+        written_by_a_library,
+        written_by_a_library_in_a_folder,
+    ],
+)
+async def test_an_object_is_on_the_disk_before_it_is_published(store, tmp_path, survivors):
+    root = FolderStorage(tmp_path / "storage").base_uri
+    (tmp_path / "local/sub").mkdir(parents=True)
+    (tmp_path / "local/sub/object").write_text("whole")
+    await store(root, str(tmp_path / "local"))
+    assert survivors["object"] == len("whole")
+
+
+def test_a_writer_whose_close_is_not_awaited_still_publishes(tmp_path):
+    target = Path(FolderStorage(tmp_path / "storage").base_uri, "new/object")
+
+    async def write():
+        file = await FolderFileSystem().open_async(str(target), "wb")
+        await file.write(b"whole")
+        file.close()
+
+    asyncio.run(write())
+    assert target.read_bytes() == b"whole"
