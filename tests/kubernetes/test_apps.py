@@ -101,6 +101,16 @@ async def test_what_the_cluster_refuses_is_told_before_anything_changes_or_as_a_
     assert (told.phase, told.reason) == ("failed", "Refused")
 
 
+@pytest.mark.parametrize(
+    ("field", "named"),
+    [({"securityContext": {"runAsNonroot": True}}, "runAsNonroot"), ({"lifecycle": {"postStart": {}}}, "lifecycle")],
+)
+async def test_a_field_that_the_cluster_would_drop_is_refused(backend, field, named):
+    template = {"spec": {"containers": [{"image": "example/x:1", **field}]}}
+    with pytest.raises(InvalidRequest, match=f"unknown field .*{named}"):
+        await backend.check(msgspec.structs.replace(revision(), template=template))
+
+
 async def test_a_service_of_somebody_else_is_not_overwritten(client: Client, namespace: str, backend: Any) -> None:
     path = f"/apis/serving.knative.dev/v1/namespaces/{namespace}/services"
     theirs = {

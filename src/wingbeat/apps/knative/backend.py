@@ -39,7 +39,7 @@ from wingbeat.apps.recorder import Recorder
 from wingbeat.concurrency.supervisor import supervise
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
-from wingbeat.kubernetes.client import MERGE, STRATEGIC
+from wingbeat.kubernetes.client import MERGE, STRATEGIC, STRICT
 from wingbeat.plugins.pod import Pod, decode_pod
 from wingbeat.sdk.text import advice
 
@@ -143,7 +143,7 @@ class KnativeBackend:
     async def check(self, revision: Revision) -> None:
         """Has the cluster judge the Service without keeping it."""
         try:
-            await self._dry_run(revision)
+            await self._dry_run(revision, **STRICT)
             if self._gateway:
                 ingress.check_hosts(revision)
             else:
@@ -253,9 +253,9 @@ class KnativeBackend:
             await routing.reconcile(self._client, self._namespace, routing.MAPPINGS, old.metadata.name, [])
             await self._patch(old.metadata.name, {"metadata": {"labels": {objects.VISIBILITY: objects.PRIVATE}}})
 
-    async def _dry_run(self, revision: Revision) -> None:
+    async def _dry_run(self, revision: Revision, **query: str) -> None:
         body = self._service(self._protection.marked(_placeholder(revision)), Plan(), {})
-        await self._client.request("POST", SERVICES.path(self._namespace), query={"dryRun": "All"}, body=body)
+        await self._client.request("POST", SERVICES.path(self._namespace), query={"dryRun": "All", **query}, body=body)
 
     async def _stream_seconds(self, revision: Revision) -> int:
         """Knative's refusal names its limit, which saves us a permission to read its ConfigMaps."""
