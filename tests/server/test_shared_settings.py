@@ -77,7 +77,13 @@ def test_a_plugin_that_needs_a_machine_is_skipped_on_a_cluster(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("typo", "meant"), [("ISOLATON", "ISOLATION"), ("GC_TLL", "GC_TTL"), ("DAT_PORT", "DATA_PORT")]
+    ("typo", "meant"),
+    [
+        ("ISOLATON", "ISOLATION"),
+        ("GC_TLL", "GC_TTL"),
+        ("DAT_PORT", "DATA_PORT"),
+        ("AUHT", "AUTH"),
+    ],
 )
 def test_a_misspelt_variable_is_refused(config, monkeypatch, typo, meant):
     monkeypatch.setenv(f"WINGBEAT_{typo}", "1")

@@ -415,7 +415,7 @@ def _check_variables() -> list[str]:
             continue
         if name.lower() in RETIRED_NAMES:
             warnings.append(f"ignoring {variable}: this setting no longer exists")
-        elif value and (near := difflib.get_close_matches(name, names, 1, cutoff=0.8)):
+        elif value and (near := difflib.get_close_matches(name, names, 1, cutoff=0.75)):  # One slip in four letters
             raise SettingsError(f"{variable} is not a setting; did you mean {ENV_PREFIX}{near[0]}? Correct or unset it")
     return warnings
 
