@@ -17,6 +17,7 @@ import shutil
 import socket
 import sys
 import tempfile
+import threading
 from collections.abc import Callable
 from importlib import import_module
 from pathlib import Path
@@ -129,6 +130,37 @@ def _escaped(text: str) -> str:
     return "".join(f"\\u{units[at : at + 2].hex()}" for at in range(0, len(units), 2))
 
 
+def _exited_child() -> int:
+    """The process ID of a child that has exited and is not reaped yet; 0 if there is none."""
+    try:
+        found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return 0
+    return found.si_pid if found else 0
+
+
+def _when_stuck(start_watchdog: Callable[..., threading.Event]) -> Callable[..., threading.Event]:
+    """The PyTorch plugin's watchdog takes any exited ranks for a deadlock, also those of a success that torchrun's
+    agent reaps at its next poll. So it starts only once a child has stayed unreaped for a whole interval."""
+
+    def start(nproc: int, check_interval: float = 10.0) -> threading.Event:
+        done = threading.Event()
+
+        def watch() -> None:
+            earlier = 0
+            while not done.wait(check_interval):
+                if (child := _exited_child()) and child == earlier:
+                    stop = start_watchdog(nproc, check_interval)
+                    done.wait()
+                    stop.set()
+                earlier = child
+
+        threading.Thread(target=watch, daemon=True).start()
+        return done
+
+    return start
+
+
 def _pytorch(ranks: int) -> None:
     for name in ("GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME", "TP_SOCKET_IFNAME"):
         os.environ.setdefault(name, "lo" if sys.platform == "linux" else "lo0")
@@ -148,6 +180,8 @@ def _pytorch(ranks: int) -> None:
         return original(**{**options, **node, **rendezvous})
 
     plugin.LaunchConfig = launch_config
+    if sys.platform == "linux" and hasattr(plugin, "_start_zombie_watchdog"):
+        plugin._start_zombie_watchdog = _when_stuck(plugin._start_zombie_watchdog)
 
 
 _SETUPS: dict[str, Callable[..., None]] = {"dask": _dask, "ray": _ray, "spark": _spark, "pytorch": _pytorch}
