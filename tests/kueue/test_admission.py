@@ -14,7 +14,7 @@ from wingbeat.plugins.pod import kueue as integration
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
 from wingbeat.server.kubernetes.chart.render import render
-from wingbeat.server.kubernetes.chart.values import Values
+from wingbeat.server.kubernetes.chart.values import Projects, Values
 from wingbeat.settings.limits import parse_kueue
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
@@ -68,7 +68,8 @@ class Queued(World):
 @pytest.fixture
 async def world(client, namespace, tmp_path, kueue):
     async with idle_world(client, namespace, tmp_path, Queued) as world:
-        values = Values(image="wingbeat:1", storage="s3://b", settings={"kueue": {"batch": "research"}})
+        settings = {"kueue": {"batch": "research"}}
+        values = Values(image="wingbeat:1", storage="s3://b", settings=settings, projects=Projects(enabled=False))
         roles = (each for each in render(values, namespace) if each["kind"] == "Role")
         (role,) = (each for each in roles if each["metadata"]["name"] == "wingbeat")
         await client.request("PUT", f"/apis/{role['apiVersion']}/namespaces/{namespace}/roles/wingbeat", body=role)
