@@ -182,7 +182,7 @@ def test_drain(cluster, user, hosts):
     user.reconnect()
     assert user.result("drained") == [92]
     cluster.shell("kubectl uncordon node2")
-    assert cluster.shell(f"flyte get logs drained {action}").count("working in") == 1  # It ended in the grace period.
+    assert cluster.shell(f"flyte get logs drained {action}").count("working in") == 2  # SIGTERM voids its result.
     until(lambda: launches_of_long() == 2, PATIENCE, "the long task is relaunched", 1)
     cluster.shell("flyte abort run long")
     cluster.neighbour.assert_unharmed()

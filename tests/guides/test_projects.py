@@ -174,6 +174,7 @@ def test_kueue_admits_a_job_whole_and_a_preempted_task_resumes(shell, kueue):
     logs = f"kubectl logs -n {OWN} -l run=low || true"
     until(lambda: "checkpoint saved" in shell(logs), PATIENCE, "the task has a checkpoint", 3)
     client = kubernetes_operators.environment() / "bin"
+    shell("flyte create secret engine-key --value a-key-of-the-engine")
     shell(f"{client}/python {client}/flyte run --name gang --queue batch programs/on_ray.py squares")
     explains(shell, "gang", "insufficient unused quota for cpu")
     assert not pods(shell, "gang"), "the rest of the quota would hold both workers"

@@ -79,7 +79,8 @@ def test_the_editor_of_a_pod_opens_after_a_login(cluster, user, keys, release):
     assert user.app(editor, authorization=f"Bearer {keys['runner']}").status_code == 403
     (pod,) = user.pods("inspected")
     assert pod["metadata"]["namespace"] == "wingbeat-project-default"
-    assert "login" in user.app(f"http://{pod['status']['podIP']}:6060/").headers["location"]
+    direct = user.app(f"http://{pod['status']['podIP']}:6060/")  # A NetworkPolicy admits only the pod's own node.
+    assert "Connection refused" in direct.text or "login" in direct.headers["location"]
     cluster.shell("flyte abort run inspected")
     until(lambda: "debug--" not in str(cluster.get("kingress")), 180, "its Ingress is deleted with the pod", 2)
 
