@@ -71,6 +71,18 @@ async def test_the_default_template_changes_with_what_its_pods_see(client, names
     assert await changes("podtemplates/base", {"template": {"spec": other}}) == (True, True)
 
 
+async def test_a_secret_with_only_the_buckets_keys_is_the_same_as_none(client, namespace, database, tmp_path):
+    """Pods lose it in the move to project namespaces, which must not empty the cache."""
+    secret = {"metadata": {"name": "bucket"}, "data": encoded(AWS_SECRET_ACCESS_KEY="1")}
+    await client.request("POST", f"/api/v1/namespaces/{namespace}/secrets", body=secret)
+    versions = []
+    for names in ("[bucket]", "[]"):
+        (pods := tmp_path / "pods.yaml").write_text(f"default-env-from-secrets: {names}")
+        inputs = PodInputs(client, database, Settings(namespace=namespace, pods=pods, storage="s3://b/p"), None)
+        versions.append(await inputs.read(RUN, POD_TEMPLATE, ""))
+    assert versions[0] == versions[1]
+
+
 async def test_a_projects_own_secret_counts_in_place_of_the_copy(client, namespace, database):
     project = f"{namespace}-project"
     projects = SimpleNamespace(name=lambda name: project)

@@ -92,7 +92,8 @@ class PodInputs:
             if kind == SECRET and each in pods.default_env_from_secrets:
                 credentials = access_variables(settings.storage_uri, data)
                 data = {key: value for key, value in data.items() if key not in credentials}
-            found.append((kind, each, data))
+            if data:  # Otherwise the pod gets nothing from it that counts.
+                found.append((kind, each, data))
         return found
 
     async def _data(self, run: RunId, kind: str, name: str) -> dict[str, str]:
