@@ -82,7 +82,7 @@ def test_the_editor_of_a_pod_opens_after_a_login(cluster, user, keys, release):
     direct = user.app(f"http://{pod['status']['podIP']}:6060/")  # A NetworkPolicy admits only the pod's own node.
     assert "Connection refused" in direct.text or "login" in direct.headers["location"]
     cluster.shell("flyte abort run inspected")
-    until(lambda: "debug--" not in str(cluster.get("kingress")), 180, "its Ingress is deleted with the pod", 2)
+    until(lambda: user.app(editor).status_code == 404, 180, "its host name leads nowhere", 2)
 
 
 def test_the_editor_opens_with_one_namespace(cluster, user, keys, release):
