@@ -48,7 +48,8 @@ or the settings file (`keep_runs`). Names and syntax are the same for `up`, `ser
 restart. `wingbeat config` prints the effective values and their sources; add `--for serve` or `--for controller`.
 
 The file is the one given with `--config` or `WINGBEAT_CONFIG`, or else `wingbeat.yaml` in the data folder. It must be
-UTF-8. A server logs a warning for keys that only another command uses, and rejects unknown keys and misspelt variables.
+UTF-8. A server logs a warning for keys that only another command uses, and rejects unknown keys and variables that
+nearly match a setting.
 
 ```yaml
 memory: 8GiB
