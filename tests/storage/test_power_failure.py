@@ -2,6 +2,7 @@
 the task's defaults."""
 
 import asyncio
+import errno
 import os
 from pathlib import Path
 
@@ -81,6 +82,19 @@ async def test_an_object_is_on_the_disk_before_it_is_published(store, tmp_path, 
     (tmp_path / "local/sub").mkdir(parents=True)
     (tmp_path / "local/sub/object").write_text("whole")
     await store(root, str(tmp_path / "local"))
+    assert survivors["object"] == len("whole")
+
+
+async def test_so_is_its_copy_on_another_disk_inside_the_storage(tmp_path, survivors, monkeypatch):
+    root, replace = FolderStorage(tmp_path / "storage").base_uri, os.replace
+
+    def within_one_disk(source, target):
+        if staging.INCOMING in source:
+            raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+        replace(source, target)
+
+    monkeypatch.setattr(os, "replace", within_one_disk)
+    await written(root, "")
     assert survivors["object"] == len("whole")
 
 

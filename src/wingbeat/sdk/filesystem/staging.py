@@ -95,7 +95,7 @@ def publish(staged: str, target: str) -> None:
             raise _lost(target) from None
         if error.errno != errno.EXDEV:  # Another disk is mounted inside the storage folder.
             raise
-        trees.replace_with_copy(staged, target)
+        trees.replace_with_copy(staged, target, sync=True)
         os.unlink(staged)
 
 

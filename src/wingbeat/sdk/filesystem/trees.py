@@ -115,24 +115,26 @@ def mode_of_copy(source: int) -> int:
     return stat.S_IMODE(os.fstat(source).st_mode) & 0o777 | 0o600
 
 
-def copy(source: str, target: str) -> None:
+def copy(source: str, target: str, *, sync: bool = False) -> None:
     """`target` must not exist."""
     reader = os.open(source, os.O_RDONLY)
     try:
         writer = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode_of_copy(reader))
         try:
             copy_content(reader, writer)
+            if sync:
+                os.fsync(writer)
         finally:
             os.close(writer)
     finally:
         os.close(reader)
 
 
-def replace_with_copy(source: str, target: str) -> None:
+def replace_with_copy(source: str, target: str, *, sync: bool = False) -> None:
     """`target` is the previous file or the whole copy, never a part."""
     partial = os.path.join(os.path.dirname(target), f".{os.urandom(8).hex()}.part")
     try:
-        copy(source, partial)
+        copy(source, partial, sync=sync)
         os.replace(partial, target)
     except BaseException:
         with contextlib.suppress(OSError):
