@@ -104,3 +104,63 @@ def test_a_deployment_that_lacks_its_package_fails_but_a_run_and_another_library
     run = run_name(own_server.flyte("run", "beside.py", "bill", cwd=project / "flows"))
     assert own_server.finish(run)["outputs"] == [5000]
     assert deployed(own_server, project / "flows", "library", "shoplib")["outputs"] == [5000]
+
+
+IMPORTERS = """
+import concurrent.futures, importlib, multiprocessing, os, subprocess, sys
+import flyte
+
+env = flyte.TaskEnvironment("{name}")
+SHOW = "from triage import rate; print(rate.RATE)"
+
+
+def read_rate():
+    from triage import rate
+
+    return rate.RATE
+
+
+def attempt(function, *args):
+    try:
+        return str(function(*args))
+    except Exception as error:
+        return str(error)
+
+
+def python(*arguments, **options):
+    done = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, **options)
+    return (done.stdout + done.stderr).strip()
+
+
+@env.task
+def bill() -> list[str]:
+    with multiprocessing.get_context("spawn").Pool(1) as processes:
+        with concurrent.futures.ThreadPoolExecutor() as threads:
+            return [
+                python("-c", "from shoplib import rate; print(rate.RATE)"),
+                python("-c", SHOW, cwd="/"),
+                python("-m", "triage.show"),
+                python("-c", SHOW, env={{"PYTHONPATH": "/nowhere"}}),
+                os.popen(f"{{sys.executable}} -c '{{SHOW}}' 2>&1").read().strip(),
+                attempt(processes.apply, read_rate),
+                attempt(threads.submit(read_rate).result),
+            ]
+"""
+
+
+def imported_by_others(server, project, folder, name):
+    """What a subprocess gets of another project, and what each kind of subprocess and a thread get of its own."""
+    (project / "src/triage/show.py").write_text("from . import rate\nprint(rate.RATE)\n")
+    (folder / f"{name}.py").write_text(IMPORTERS.format(name=name))
+    server.flyte("deploy", f"{name}.py", "env", cwd=folder)
+    for path in project.parent.glob("*/src/*/rate.py"):
+        path.write_text(RATE.format(50))
+    details = server.finish(run_name(server.flyte("run", "deployed-task", f"{name}.bill", cwd=folder)))
+    assert details["outputs"], details
+    return details["outputs"][0]
+
+
+def test_a_subprocess_imports_the_bundle_and_never_the_working_copy(own_server, project):
+    assert imported_by_others(own_server, project, project, "whole") == ["50", *["3"] * 6]
+    library, *own = imported_by_others(own_server, project, project / "flows", "lacking")
+    assert library == "50" and all("--root-dir" in each for each in own), own

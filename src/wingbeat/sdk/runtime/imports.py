@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import builtins
 import contextlib
-import contextvars
 import functools
 import importlib.machinery
 import itertools
@@ -47,9 +46,6 @@ _LOADS = (
 )
 """The methods through which a module's file is read, with the attribute that has its path."""
 
-check_file: contextvars.ContextVar[Callable[[str], None]] = contextvars.ContextVar("wingbeat_check_file")
-"""Gets the path of each outside module before it is loaded, and may raise."""
-
 
 class Imported(NamedTuple):
     """The fields of the same names in `resources.dependencies.Dependencies`."""
@@ -90,6 +86,8 @@ class Imports:
         self._last: tuple[object, Imported] | None = None
         self.of_sdk: frozenset[str] = frozenset()
         """The installed modules that were loaded before the observation began."""
+        self.check_file: Callable[[str], None] = lambda path: None
+        """Gets the path of each outside module before any thread loads it, and may raise."""
 
     # -- observing ---------------------------------------------------------------------------------------------------
 
@@ -136,8 +134,8 @@ class Imports:
             self.add(self._caller(sys._getframe().f_back), name)  # Compiled modules import without `__import__`.
             if name.partition(".")[0] in self._own:
                 self.start()
-                if (check := check_file.get(None)) and not os.path.abspath(path).startswith(self._folders):  # noqa: PTH100
-                    check(path)
+                if not os.path.abspath(path).startswith(self._folders):  # noqa: PTH100
+                    self.check_file(path)
             return original(loader, module)
 
         return _transparent(load, original)

@@ -1,4 +1,7 @@
-"""Fails a deployed task that imports its own project from an editable installation, instead of from its bundle."""
+"""Fails a deployed task that imports its own project from an editable installation, instead of from its bundle.
+
+Its subprocesses are guarded by `startup/sitecustomize.py`.
+"""
 
 from __future__ import annotations
 
@@ -6,17 +9,22 @@ import functools
 import glob
 import hashlib
 import os
+import subprocess
+import sys
 from collections.abc import Callable
 from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 from .distributions import read_or_empty
-from .imports import IMPORTS, check_file
+from .imports import IMPORTS
+from .unobserved import WINGBEAT_FOLDER
 
 SHARED_PYTHON_VARIABLE = "_WINGBEAT_SHARED_PYTHON"
 """Set where a task runs in the server's task Python. In an image, an editable installation cannot change."""
 ERROR_CODE = "WorkingCopyImported"
+_PROJECTS, _BUNDLE = "_WINGBEAT_WORKING_COPIES", "_WINGBEAT_BUNDLE_PATH"
+"""Variables for subprocesses: the projects that they must not import from, and the folders that replace those."""
 _ROOTS = ("", "*/", "*/*/", "*/*/*/")
 """Where in its project the root of a bundle is looked for."""
 
@@ -42,21 +50,54 @@ def _defines(project: str, source: str, function: str) -> bool:
     return any(f"def {function}(".encode() in read_or_empty(file) for file in files)
 
 
-def _check(tctx: Any, task: Any, path: str) -> None:
-    """Raises NonRecoverableError if the task must not import that file."""
-    projects = [x.project for x in IMPORTS.distributions.values() if x.project and path.startswith(x.project)]
+def _own_projects(tctx: Any, task: Any) -> list[str]:
+    """The editable projects from which the task was deployed."""
+    projects = [each.project for each in IMPORTS.distributions.values() if each.project]
     if not (projects and hasattr(task, "func") and _is_deployed(tctx)):
-        return
-    file = import_module(task.func.__module__).__file__ or ""
+        return []
+    file = getattr(sys.modules.get(task.func.__module__), "__file__", None) or "."
     source = os.path.relpath(os.path.realpath(file), os.path.realpath(Path(IMPORTS.work, tctx.code_bundle.destination)))
-    for project in projects:
-        if _defines(project, source, task.func.__name__):
-            raise import_module("flyte.errors").NonRecoverableError(
-                f"this deployed task imports {path} from an editable installation, so later edits would change what "
-                f"it does. Its code bundle lacks that module. Deploy it again with `--root-dir {project.rstrip('/')}`, "
-                "and with Wingbeat's client plugin or `--copy-style all`",
-                code=ERROR_CODE,
-            )
+    return [project for project in projects if _defines(project, source, task.func.__name__)]
+
+
+def _check(projects: list[str], path: str) -> None:
+    """Raises NonRecoverableError if the task must not import that file."""
+    for project in filter(path.startswith, projects):
+        raise import_module("flyte.errors").NonRecoverableError(
+            f"this deployed task imports {path} from an editable installation, so later edits would change what "
+            f"it does. Its code bundle lacks that module. Deploy it again with `--root-dir {project.rstrip('/')}`, "
+            "and with Wingbeat's client plugin or `--copy-style all`",
+            code=ERROR_CODE,
+        )
+
+
+def _guard_subprocesses(projects: list[str]) -> None:
+    if not projects:
+        os.environ.pop(_PROJECTS, None)
+        return
+    folders = (str(Path(IMPORTS.work, each)) for each in sys.path)
+    bundled = [each for each in folders if Path(each).is_relative_to(IMPORTS.work)]
+    os.environ[_BUNDLE] = os.pathsep.join(dict.fromkeys([IMPORTS.work, *bundled]))
+    os.environ[_PROJECTS] = os.pathsep.join(projects)
+    _extend_given_environments()
+
+
+@functools.cache
+def _extend_given_environments() -> None:
+    """A subprocess that is given its variables, or another `PYTHONPATH`, would start without the guard."""
+    original = subprocess.Popen.__init__
+    startup = str(Path(WINGBEAT_FOLDER, "sdk", "startup"))
+
+    @functools.wraps(original)
+    def start(process: Any, *args: Any, **options: Any) -> None:
+        if _PROJECTS in os.environ and (given := options.get("env")) is not None:
+            env = {os.fsdecode(name): os.fsdecode(value) for name, value in given.items()}
+            if startup not in (path := env.get("PYTHONPATH", "")).split(os.pathsep):
+                env["PYTHONPATH"] = os.pathsep.join(filter(None, [startup, path]))
+            options["env"] = env | {name: os.environ[name] for name in (_PROJECTS, _BUNDLE)}
+        original(process, *args, **options)
+
+    subprocess.Popen.__init__ = start  # type: ignore[method-assign,assignment]
 
 
 def guarding(original: Callable[..., Any]) -> Callable[..., Any]:
@@ -65,13 +106,14 @@ def guarding(original: Callable[..., Any]) -> Callable[..., Any]:
     async def run_task(tctx: Any, controller: Any, task: Any, *args: Any, **kwargs: Any) -> Any:
         if SHARED_PYTHON_VARIABLE in os.environ and tctx.mode == "remote":
             IMPORTS.start()
-            check = functools.partial(_check, tctx, task)
+            projects = _own_projects(tctx, task)
             try:
                 for path in IMPORTS.outside_files():
-                    check(path)
+                    _check(projects, path)
             except import_module("flyte.errors").NonRecoverableError as error:
                 return {}, error
-            check_file.set(check)
+            IMPORTS.check_file = functools.partial(_check, projects)
+            _guard_subprocesses(projects)
         return await original(tctx, controller, task, *args, **kwargs)
 
     return functools.update_wrapper(run_task, original)

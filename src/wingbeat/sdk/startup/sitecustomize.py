@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from typing import Any
 
 _FOLDER = os.path.dirname(os.path.abspath(__file__))
+_PACKAGE = os.path.dirname(os.path.dirname(_FOLDER))
 
 
 class _Finder:
@@ -21,7 +22,7 @@ class _Finder:
             from importlib.machinery import ModuleSpec
 
             package = ModuleSpec(name, None, is_package=True)
-            package.submodule_search_locations = [os.path.dirname(os.path.dirname(_FOLDER))]
+            package.submodule_search_locations = [_PACKAGE]
             return package
         if name not in ("flyte", "socket"):
             return None
@@ -47,6 +48,44 @@ class _Loader:
             __import__("_wingbeat.sdk.task", fromlist=["require"]).require(main=False)
         elif hasattr(module, "SocketIO") and sys.version_info >= (3, 10) and "WINGBEAT_TOKEN" in os.environ:
             __import__("_wingbeat.sdk.runtime.ports", fromlist=["install"]).install()
+
+
+class _BundleFinder:
+    """Below a deployed task, gives the code bundle's module in place of one from the project's working copy, and
+    refuses one that the bundle lacks. See runtime/working_copy.py."""
+
+    def __init__(self) -> None:
+        self._projects = os.environ["_WINGBEAT_WORKING_COPIES"].split(os.pathsep)
+        self._bundle = os.environ.get("_WINGBEAT_BUNDLE_PATH", "").split(os.pathsep)
+        # These may be inside the project.
+        own = (*self._bundle, sys.prefix, sys.base_prefix, os.environ.get("TMPDIR"), _PACKAGE)
+        self._own = [folder + "/" for folder in own if folder]
+
+    def find_spec(self, name: str, path: "Any" = None, target: "Any" = None) -> "Any":
+        later = (each for each in sys.meta_path[sys.meta_path.index(self) + 1 :] if hasattr(each, "find_spec"))
+        spec: Any = next(filter(None, (each.find_spec(name, path, target) for each in later)), None)
+        project = spec and spec.has_location and self._project_of(spec.origin)
+        if not project:
+            return spec
+        from importlib.machinery import PathFinder
+
+        bundled = PathFinder.find_spec(name, [os.path.join(each, *name.split(".")[:-1]) for each in self._bundle])
+        if bundled is not None and bundled.has_location:
+            return bundled
+        message = (  # Not an ImportError, which the importer may take for a missing option.
+            "WorkingCopyImported: a subprocess of this deployed task imports {} from an editable installation, so "
+            "later edits would change what it does. The code bundle lacks that module. Deploy the task again with "
+            "`--root-dir {}` and `--copy-style all`"
+        )
+        raise RuntimeError(message.format(spec.origin, project.rstrip("/")))
+
+    def _project_of(self, file: str) -> str:
+        """Empty for a file that is no part of a working copy."""
+        for project in filter(file.startswith, self._projects):
+            own = tuple(each for each in self._own if each.startswith(project))
+            if not file.startswith(own) and "-packages/" not in file[len(project) :]:
+                return project
+        return ""
 
 
 def _rank_modules_last() -> None:
@@ -80,6 +119,8 @@ def _import_shadowed() -> None:
 
 
 if __name__ == "sitecustomize":
+    if "_WINGBEAT_WORKING_COPIES" in os.environ:
+        sys.meta_path.insert(0, _BundleFinder())
     sys.meta_path.insert(0, _Finder())
     _rank_modules_last()
     _import_shadowed()
