@@ -1,5 +1,5 @@
-"""A power failure leaves an object whole or missing. The SDK would read empty outputs as None, and empty inputs as
-the task's defaults."""
+"""A power failure leaves a written object whole. The SDK would read empty outputs as None, and empty inputs as
+the task's defaults. `tests/faults/test_power_cut.py` has a real file system."""
 
 import asyncio
 import errno
@@ -66,23 +66,51 @@ async def written_by_a_library_in_a_folder(root, local):
         Path(path, "object").write_text("whole")
 
 
-@pytest.mark.parametrize(
-    "store",
-    [
-        written,
-        written_asynchronously,
-        uploaded,
-        uploaded_in_a_folder,
-        written_by_a_library,
-        written_by_a_library_in_a_folder,
-    ],
-)
-async def test_an_object_is_on_the_disk_before_it_is_published(store, tmp_path, survivors):
-    root = FolderStorage(tmp_path / "storage").base_uri
+async def uploaded_into_an_existing_folder(root, local):
+    Path(root, "new/other").mkdir(parents=True)
+    await uploaded_in_a_folder(root, local)
+
+
+WAYS = [
+    written,
+    written_asynchronously,
+    uploaded,
+    uploaded_in_a_folder,
+    uploaded_into_an_existing_folder,
+    written_by_a_library,
+    written_by_a_library_in_a_folder,
+]
+
+
+@pytest.fixture
+def local(tmp_path):
     (tmp_path / "local/sub").mkdir(parents=True)
     (tmp_path / "local/sub/object").write_text("whole")
-    await store(root, str(tmp_path / "local"))
+    return str(tmp_path / "local")
+
+
+@pytest.mark.parametrize("store", WAYS)
+async def test_an_object_is_on_the_disk_before_it_is_published(store, tmp_path, local, survivors):
+    await store(FolderStorage(tmp_path / "storage").base_uri, local)
     assert survivors["object"] == len("whole")
+
+
+@pytest.mark.parametrize("store", WAYS)
+async def test_its_name_is_on_the_disk_when_the_write_returns(store, tmp_path, local, monkeypatch):
+    root, unsynced = FolderStorage(tmp_path / "storage").base_uri, {}
+
+    def observed(rename):
+        def publish(source, target):
+            rename(source, target)
+            unsynced[Path(target).parent.stat().st_ino] = True
+
+        return publish
+
+    monkeypatch.setattr(os, "fsync", lambda descriptor: unsynced.update({os.fstat(descriptor).st_ino: False}))
+    monkeypatch.setattr(os, "replace", observed(os.replace))
+    monkeypatch.setattr(os, "rename", observed(os.rename))
+    await store(root, local)
+    assert unsynced and not any(unsynced.values())
 
 
 async def test_so_is_its_copy_on_another_disk_inside_the_storage(tmp_path, survivors, monkeypatch):

@@ -1,5 +1,6 @@
 """Atomic writes to a storage folder: content is staged in its `.incoming` folder, then renamed into place.
-It is synced in between, because a power failure could otherwise leave an empty file under the final name.
+The content is synced before the rename, and the folder after it. Otherwise a power failure could leave an empty file
+under the final name, or none, although its action has succeeded. File systems save new parents with a synced folder.
 
 Each entry is named after its owner (`owners.py`), and the server removes it once that has ended. A writer that loses
 any part of its entry fails.
@@ -15,7 +16,8 @@ import errno
 import fcntl
 import os
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from . import owners, trees
 from .removal import remove_tree
@@ -23,6 +25,7 @@ from .visibility import INCOMING as INCOMING
 from .visibility import writable_mount
 
 PROJECTS = "projects"
+_CONCURRENT_SYNCS = 16
 
 
 def _lost(target: str) -> FileNotFoundError:
@@ -86,6 +89,11 @@ def prepare(target: str) -> None:
 def publish(staged: str, target: str) -> None:
     """Make a staged file the object `target`, which `prepare` has accepted. Its folder is created only now, so that
     an unfinished write leaves none."""
+    _move(staged, target)
+    _sync(os.path.dirname(target), target)
+
+
+def _move(staged: str, target: str) -> None:
     if not os.access(parent := os.path.dirname(target), os.F_OK):
         os.makedirs(parent, exist_ok=True)
     try:
@@ -99,9 +107,9 @@ def publish(staged: str, target: str) -> None:
         os.unlink(staged)
 
 
-def _sync(staged: str, target: str) -> None:
+def _sync(path: str, target: str) -> None:
     try:
-        descriptor = os.open(staged, os.O_RDONLY)
+        descriptor = os.open(path, os.O_RDONLY)
     except FileNotFoundError:
         raise _lost(target) from None
     try:
@@ -110,18 +118,30 @@ def _sync(staged: str, target: str) -> None:
         os.close(descriptor)
 
 
+def _sync_all(paths: Collection[str], target: str) -> None:
+    """Concurrent syncs share the disk's flushes."""
+    with ThreadPoolExecutor(_CONCURRENT_SYNCS) as threads:
+        list(threads.map(lambda path: _sync(path, target), paths))
+
+
 def _publish_folder(staged: str, target: str, names: Sequence[str]) -> None:
     """Move the files `names` of a staged folder below `target`: all at once if it is new, otherwise one by one."""
-    for name in names:
-        _sync(os.path.join(staged, name), target)
-    with contextlib.suppress(OSError):
+    _sync_all([os.path.join(staged, name) for name in names], target)
+    try:
         os.makedirs(os.path.dirname(target), exist_ok=True)
         os.rename(staged, target)
-        return
+    except OSError:
+        _merge_folder(staged, target, names)
+    else:
+        _sync(os.path.dirname(target), target)
+
+
+def _merge_folder(staged: str, target: str, names: Sequence[str]) -> None:
     for name in names:
         prepare(os.path.join(target, name))
     for name in names:
-        publish(os.path.join(staged, name), os.path.join(target, name))
+        _move(os.path.join(staged, name), os.path.join(target, name))
+    _sync_all({os.path.dirname(os.path.join(target, name)) for name in names}, target)
 
 
 def upload_folder(root: str, source: str, target: str) -> None:
