@@ -11,11 +11,12 @@ import pytest
 
 from wingbeat.apps.local.certificates import keep_self_signed
 from wingbeat.machine.protocol import BatchJob
+from wingbeat.machine.system import port_guard
 from wingbeat.sdk import adapter
 from wingbeat.slurm import options as sbatch
 from wingbeat.slurm.environment import launch_request
 from wingbeat.slurm.machine import SlurmMachine
-from wingbeat.slurm.node import probe
+from wingbeat.slurm.node import gateway, probe
 from wingbeat.slurm.node.protocol import Hello
 from wingbeat.slurm.plugins import as_job
 from wingbeat.slurm.site import Site
@@ -33,12 +34,12 @@ def unshare(kinds, real=kernel.unshare):
 
 kernel.unshare, certificate = unshare, sys.stdin.read()
 port_guard.why_not = lambda: "that needs Linux 5.14"
-print(gateway.isolation_problem())
 try:
     gateway.Gateway("127.0.0.1", certificate, port=0, private=True, probe="probe")
 except gateway.NotIsolated as error:
     print(error)
 opened = gateway.Gateway("127.0.0.1", certificate, port=0, private=False, probe="probe")
+print(opened.problem)
 with socket.create_server(("127.0.0.1", opened.ports[0])) as app:
     client = tunnel.tls_context(certificate).wrap_socket(socket.create_connection(("127.0.0.1", opened.port)))
     client.send(b"served")
@@ -58,8 +59,15 @@ def test_a_gateway_that_cannot_isolate_its_port_says_why_and_serves_an_open_one(
     command = [sys.executable, "-c", GATEWAY.format(then=then)]
     done = subprocess.run(command, input=certificate, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stderr
-    for_doctor, for_app, answer = done.stdout.splitlines()
-    assert problem in for_doctor and problem in for_app and answer == "served"
+    refusal, for_log, answer = done.stdout.splitlines()
+    assert "Linux 5.14" in refusal and problem in for_log and answer == "served"
+
+
+def test_a_namespace_alone_does_not_admit_a_private_app(monkeypatch):
+    """It covers only the declared port."""
+    monkeypatch.setattr(port_guard, "why_not", lambda: "that needs Linux 5.14")
+    with pytest.raises(gateway.NotIsolated, match=r"Linux 5\.14"):
+        gateway.Gateway("127.0.0.1", "", port=0, private=True, probe="probe")
 
 
 @pytest.mark.parametrize(

@@ -35,9 +35,12 @@ class NotIsolated(Exception):
 
 class Gateway:
     """For an app that declares `port`. It listens on `host`, and `probe` is the `PROBE_PROTOCOL`.
-    Raises OSError, and NotIsolated if the port has to be `private` and cannot be."""
+    Raises OSError, and NotIsolated if the app's ports have to be `private` and cannot be."""
 
     def __init__(self, host: str, certificate: str, *, port: int, private: bool, probe: str) -> None:
+        self.guarded = not (unguarded := port_guard.why_not())
+        if private and unguarded:
+            raise NotIsolated(unguarded)
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         problem = _namespace_problem()
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -50,9 +53,6 @@ class Gateway:
             raise OSError("the app's gateway has exited")
         self.problem = "" if said == _ISOLATED else said.decode()
         """Why the port is not in a namespace."""
-        self.guarded = not port_guard.why_not()
-        if self.problem and private and not self.guarded:
-            raise NotIsolated(self.problem)
         self.ports = {port: port}
         """For the app's `Redirect`, as is `new_socket`."""
         self.new_socket = None if self.problem else self._private_socket
@@ -67,11 +67,6 @@ class Gateway:
         if not descriptors:
             raise OSError("the gateway has no socket")
         return socket.socket(fileno=descriptors[0])
-
-
-def isolation_problem() -> str:
-    """Why this node cannot keep other users from a port; empty if it can."""
-    return port_guard.why_not() and _namespace_problem()
 
 
 def _namespace_problem() -> str:

@@ -11,8 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat.machine.system import cgroups, mount_namespace
-from wingbeat.slurm.node.gateway import isolation_problem
+from wingbeat.machine.system import cgroups, mount_namespace, port_guard
 from wingbeat.slurm.node.protocol import OF_THE_INTERPRETER
 
 REQUEST_FILE = "probe.json"
@@ -49,7 +48,7 @@ def report(folder: str) -> int:
         folders=", ".join(each for each in request.folders if not os.access(each, os.W_OK)),
         namespaces=mount_namespace.mount_problem(mount_namespace.AT_THE_TOP, tempfile.gettempdir()),
         limits_memory=limits_memory(cgroups.lineage("memory")),
-        app_ports=isolation_problem(),
+        app_ports=port_guard.why_not(),
         gpus=os.environ.get("CUDA_VISIBLE_DEVICES", ""),
     )
     print(PREFIX + json.dumps(msgspec.to_builtins(found)), flush=True)
