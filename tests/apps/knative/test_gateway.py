@@ -196,6 +196,21 @@ async def test_an_alias_admits_only_the_pods_of_its_projects_namespace(serving, 
     assert asked == [("of-default", "127.0.0.1")] * 2
 
 
+async def test_an_alias_that_two_apps_share_reaches_neither(serving, gateway_to):
+    async def is_pod_of(namespace, address):
+        return True
+
+    contract = msgspec.structs.replace(serving.serving.settings.contract, gateway_aliases=True)
+    settings = {"contract": contract, "project_namespace": "of-{}".format, "is_pod_of": is_pod_of}
+    for name in ("web", "other"):
+        await serving.deploy(name)
+    # A deployment under other settings can have this name.
+    await serving.db.write(lambda c: c.execute("UPDATE apps SET name = 'Web' WHERE name = 'other'"))
+    alias = f"{gateway_prefix('default', 'development', b'')}web.of-default.svc.cluster.local"
+    async with running(mirror) as port, gateway_to(port, **settings) as client:
+        assert (await client.get("/", headers={"host": alias, "x-forwarded-for": "10.1.2.3"})).status_code == 404
+
+
 @pytest.mark.parametrize("policy", ["strip", "last", "keep"])
 async def test_forwarding_headers_reach_an_app_only_as_far_as_they_are_trusted(serving, make, gateway_to, policy):
     await serving.deploy("web", make.spec(security_context=ANONYMOUS))

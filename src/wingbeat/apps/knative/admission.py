@@ -234,12 +234,14 @@ class Admission:
         return target(record.id, before, accepted, h2c, timeout, delegate, protected and preflights, moved_host=now)
 
     def _aliased(self, c: Connection, host: str, name: str) -> AppId | None:
+        """None also if the names of several apps differ only in case, because the call may be for any of them."""
+        found = []
         for row in c.query("SELECT org, project, domain, name FROM apps WHERE lower(name) = ?", (name,)):
             app = AppId(*row)
             pattern = self._settings.contract_of(app.project).alias_pattern(app.project, app.domain)
             if hmac.compare_digest(pattern.format(app_fqdn=name), f"http://{host}"):
-                return app
-        return None
+                found.append(app)
+        return found[0] if len(found) == 1 else None
 
 
 def _login_request(request: Request, target: _Target, scheme: str, decision: access.CheckLogin) -> AuthRequest:
