@@ -3,11 +3,12 @@
 import asyncio
 import json
 import random
+from collections import Counter
 from pathlib import Path
 from unittest import mock
 
 import pytest
-from dataplane_support import HELLO, route, running, says
+from dataplane_support import HELLO, answer, route, running, says
 from structlog.testing import capture_logs
 
 from wingbeat.apps.backend import AppId
@@ -63,6 +64,50 @@ async def test_all_apps_wake_move_and_sleep_with_few_inotify_instances(planes, s
         assert len(serving) > WATCHES
     for folder in (planes.folder, *([planes.folder / "limiter"] if settings else [])):
         assert 0 < inotify_instances(folder) <= WATCHES + OTHER_WATCHES
+
+
+@pytest.mark.parametrize("others", [{}, {"max_concurrency": 1}], ids=["plain others", "limited others"])
+async def test_a_concurrency_limit_holds_while_replicas_change_and_the_watches_are_taken(planes, others):
+    """It takes the watch of a plain app. Without a watch, it uses one replica."""
+    arrived, release, active, peaks = asyncio.Queue(), asyncio.Event(), Counter(), Counter()
+
+    def replica(name):
+        async def app(scope, receive, send):
+            active[name] += 1
+            peaks[name] = max(peaks[name], active[name])
+            arrived.put_nowait(name)
+            await release.wait()
+            active[name] -= 1
+            await answer(send, name.encode())
+
+        return running(app)
+
+    if not others:
+        planes.configure(workers=1)  # With more, only limited apps share the limiter's watches.
+    routes = [route(max_concurrency=1), *(route(app, **others) for app in APPS[:WATCHES])]
+    plane = await planes.start(*routes)
+    async with running(says("other")) as other, replica("a") as a, replica("b") as b, planes.client() as client:
+        for app in APPS[:WATCHES]:
+            await plane.set_endpoints(app, 1, [other])
+        await plane.set_endpoints(HELLO, 1, [a])
+        first = asyncio.create_task(client.get("/"))
+        assert await arrived.get() == "a"
+
+        await plane.set_endpoints(HELLO, 1, [b, a])
+        await plane.close(keep=True)
+        plane = await planes.start(*routes)
+        await plane.set_endpoints(HELLO, 1, [b, a])
+        later = [asyncio.create_task(client.get("/")) for _ in range(12)]
+        while (await plane.load(HELLO, fresh=True)).in_flight < 13:
+            await asyncio.sleep(0.01)
+        await plane.set_endpoints(HELLO, 1, [a, b])
+        release.set()
+        served = {(await each).text for each in (first, *later)}
+        assert set(peaks.values()) == {1}
+        assert served == ({"a"} if others else {"a", "b"})
+
+        await plane.set_endpoints(HELLO, 1, [b])
+        assert (await client.get("/")).text == "b"
 
 
 async def test_the_log_says_once_that_more_apps_run_than_can_be_watched(planes):
