@@ -26,7 +26,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
             without.append(share)
     return [
         Row("memory, no preloaded SDK", "MiB", base, [], "", "<= 135"),
-        Row("memory, one zygote", "MiB", memory, [], "", "<= 200"),
+        Row("memory, one fork server", "MiB", memory, [], "", "<= 200"),
         Row("CPU, no preloaded SDK", "% of a core", without, [], "", "< 1"),
-        Row("CPU, one zygote", "% of a core", cpu, [], "", "< 1"),
+        Row("CPU, one fork server", "% of a core", cpu, [], "", "< 1"),
     ], []

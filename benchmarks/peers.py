@@ -160,7 +160,7 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
                     play(peer, count, home, place)
     ran = [peer for peer in chosen if not peer.problem]
     rows = [Row(f"{count} fits, process per task", "tasks/s", isolated, peer.rates, peer.text) for peer in ran]
-    rows.append(Row(f"{count} fits, process per task", "tasks/s", isolated, floors, "fork floor, warm zygote"))
+    rows.append(Row(f"{count} fits, process per task", "tasks/s", isolated, floors, "fork floor"))
     rows += [Row(f"{count} fits, reusable", "tasks/s", reused, peer.rates, peer.text) for peer in ran if peer.warm]
     versions = sorted({f"{peer.name} {peer.version}" for peer in chosen if peer.version})
     notes = [f"versions: {', '.join(versions)}"] if versions else []
