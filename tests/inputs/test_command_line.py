@@ -173,3 +173,33 @@ def test_settings_keep_their_text_also_through_the_editor(server):
     server.run("sh", "-c", f"yes | flyte {' '.join(edit)}", cwd=server.home, EDITOR=str(editor))
     assert "007" in server.flyte("get", "settings", "--domain", "development").text
     assert result(server, "run", "--json", "typed.py", "variables") == ["3.10", "01234", "", "C:\\new"]
+
+
+DERIVED = """
+import dataclasses
+import flyte
+
+env = flyte.TaskEnvironment("derived")
+
+
+@dataclasses.dataclass
+class Experiment:
+    name: str = "base"
+    seed: int = 1
+    out: str = "runs/{name}"
+
+    def __post_init__(self):
+        self.out = self.out.format(name=self.name)
+
+
+@env.task
+def train(experiment: Experiment = Experiment(seed=7)) -> str:
+    return f"{experiment.out} {experiment.seed}"
+"""
+
+
+def test_a_deployed_task_derives_a_field_of_its_default_again(server):
+    (server.home / "derived.py").write_text(DERIVED)
+    server.flyte("deploy", "derived.py", "env", cwd=server.home)
+    words = ("run", "--json", "deployed-task", "derived.train", "--experiment", '{"name": "b"}')
+    assert result(server, *words) == "runs/b 7"

@@ -1,6 +1,9 @@
 """What the default of an input gives to a value that leaves fields out."""
 
 import dataclasses
+import json
+import time
+import uuid
 
 import pydantic
 import pytest
@@ -9,7 +12,7 @@ from tests.values.round_trip import encoded
 
 from wingbeat.control.forms.values import locate
 from wingbeat.sdk.inputs.conversion import Refused, convert
-from wingbeat.sdk.inputs.defaults import over_default, over_stored_default
+from wingbeat.sdk.inputs.defaults import over_default, over_stored_default, plan_of
 from wingbeat.sdk.inputs.documents import Word
 from wingbeat.sdk.inputs.edits import show_literal
 from wingbeat.sdk.inputs.literal_types import literal_shape
@@ -48,15 +51,49 @@ class Training(pydantic.BaseModel):
     weights: dict[str, int] = {}
 
 
+@dataclasses.dataclass
+class Paths:
+    name: str = "base"
+    out: str = "runs/{name}"
+    tags: list[str] = dataclasses.field(default_factory=list)
+    length: int = dataclasses.field(init=False, default=0)
+
+    def __post_init__(self):
+        self.out, self.tags, self.length = self.out.format(name=self.name), self.tags or [self.name], len(self.name)
+
+
+class Schedule(pydantic.BaseModel):
+    epochs: int = pydantic.Field(1, alias="numEpochs")
+    optimizer: Optimizer = Optimizer()
+
+    @pydantic.model_validator(mode="after")
+    def derive(self):
+        if self.optimizer.steps == 3:
+            self.optimizer = self.optimizer.model_copy(update={"steps": self.epochs * 10})
+        return self
+
+
+@dataclasses.dataclass
+class Stamped:
+    name: str = "base"
+    kind: str = "time"
+    out: str = ""
+    id: str = dataclasses.field(default_factory=lambda: uuid.uuid4().hex)
+
+    def __post_init__(self):
+        self.out = self.out or f"{self.name}-{int(time.time()) if self.kind == 'time' else uuid.uuid4()}"
+
+
 def in_file(text, declared, default):
     shape = PythonShapes(lambda _: None).of(declared)
     return convert(over_default(Word(text), shape, default), shape, Clock())
 
 
-async def deployed(text, declared, default):
+async def deployed(text, declared, default, *, plugin=True):
+    plan = json.loads(json.dumps(plan_of(PythonShapes(lambda _: None).of(declared), default))) if plugin else {}
     type = TypeEngine.to_literal_type(declared)
     shape = literal_shape(type, locate)
-    node = over_stored_default(Word(text), shape, show_literal(await encoded(default, declared), type))
+    node = over_stored_default(Word(text), shape, show_literal(await encoded(default, declared), type), plan)
     return await TypeEngine.to_python_value(convert(node, shape, Clock()), declared)
 
 
@@ -67,16 +104,33 @@ async def deployed(text, declared, default):
         (Experiment("a", seed=7), '{"name": "b"}', Experiment("b", seed=7)),
         (Experiment(out="shared"), '{"name": "b"}', Experiment("b", out="shared")),
         (Batch(size=2), '{"size": 100}', Batch(size=100)),
+        (Paths(), '{"name": "b"}', Paths("b")),
+        (Paths(out="shared", tags=["x"]), '{"name": "b"}', Paths("b", "shared", ["x"])),
+        (
+            Schedule(optimizer=Optimizer(rate=2)),
+            '{"numEpochs": 5}',
+            Schedule(numEpochs=5, optimizer=Optimizer(rate=2, steps=50)),
+        ),
     ],
 )
-def test_a_derived_field_is_derived_again(default, text, value):
+async def test_a_derived_field_is_derived_again(default, text, value):
     assert in_file(text, type(default), default) == value
+    assert await deployed(text, type(default), default) == value
 
 
-async def test_a_deployed_task_asks_for_a_field_that_may_be_derived():
-    with pytest.raises(Refused, match=r'out must be given: .* has "runs/base", .* write null'):
-        await deployed('{"name": "b"}', Experiment, Experiment())
-    assert await deployed('{"name": "b", "out": null}', Experiment, Experiment(seed=7)) == Experiment("b", seed=7)
+@pytest.mark.parametrize("default", [Stamped(out="base-1700000000"), Stamped(kind="random")])
+async def test_a_field_that_is_derived_from_the_time_or_at_random_must_be_given(default):
+    with pytest.raises(Refused, match="out must be given"):
+        in_file('{"name": "b"}', Stamped, default)
+    with pytest.raises(Refused, match="out must be given"):
+        await deployed('{"name": "b"}', Stamped, default)
+    assert (await deployed('{"name": "b", "out": "x"}', Stamped, default)).id == default.id
+
+
+async def test_a_deployment_without_the_plugin_asks_for_each_field_that_may_be_derived():
+    with pytest.raises(Refused, match=r'out must be given: .* has "runs/base", .* client plugin'):
+        await deployed('{"name": "b", "tags": []}', Paths, Paths(), plugin=False)
+    assert await deployed('{"name": "b", "out": null}', Experiment, Experiment(), plugin=False) == Experiment("b")
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ command runs, so that a refusal names the wrong fields of all inputs.
 from __future__ import annotations
 
 import functools
+import json
 import os
 import re
 import typing
@@ -21,7 +22,7 @@ from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.core.types_pb2 import LiteralType
 
 from ..inputs.conversion import Problem, Refused, convert
-from ..inputs.defaults import over_default, over_stored_default
+from ..inputs.defaults import PLAN_KEY, Plan, over_default, over_stored_default
 from ..inputs.documents import Word
 from ..inputs.edits import show_literal
 from ..inputs.finite import with_finite_schemas
@@ -58,6 +59,7 @@ class _Deployed(NamedTuple):
 
     types: dict[str, LiteralType]
     defaults: dict[str, Literal]
+    plans: dict[str, Plan]
 
 
 class _Converted(NamedTuple):
@@ -117,11 +119,14 @@ def _of_deployed_task(command: Any) -> _Deployed:
     spec = flyte.remote.Task.get(command.task_name, version=command.version, auto_version="latest").fetch().pb2.spec
     types = {each.key: each.value.type for each in spec.task_template.interface.inputs.variables}
     parameters = {each.name: each.parameter for each in spec.default_inputs}
-    return _Deployed(types, {name: each.default for name, each in parameters.items() if each.HasField("default")})
+    defaults = {name: each.default for name, each in parameters.items() if each.HasField("default")}
+    notes = {name: each.var.type.annotation.annotations for name, each in parameters.items()}
+    plans = {name: json.loads(each[PLAN_KEY]) for name, each in notes.items() if PLAN_KEY in each}
+    return _Deployed(types, defaults, plans)
 
 
 def _of_earlier_run(command: Any) -> _Deployed:
-    return _Deployed({name: option.literal_type for name, option in _options(command).items()}, {})
+    return _Deployed({name: option.literal_type for name, option in _options(command).items()}, {}, {})
 
 
 def _convert_before_invoking(kind: Any, describe: Callable[[Any], _Deployed | None]) -> None:
@@ -155,8 +160,8 @@ def _convert_one(ctx: click.Context, name: str, option: _Unread, deployed: _Depl
     word = Word(ctx.params[name])
     if deployed and "PythonPickle" not in str(type := deployed.types[name]):
         shape = literal_shape(type, functools.partial(_locate, ctx))
-        default = deployed.defaults.get(name)
-        node = word if default is None else over_stored_default(word, shape, show_literal(default, type))
+        default, plan = deployed.defaults.get(name), deployed.plans.get(name, {})
+        node = word if default is None else over_stored_default(word, shape, show_literal(default, type), plan)
         return _Converted(convert(node, shape, Clock()))
     shape = PythonShapes(functools.partial(_stored, ctx)).of(option.python_type)
     variants = shape.variants if isinstance(shape, Union) else (shape,)

@@ -6,7 +6,7 @@ from .. import bundle_credentials, bundle_imports, bundle_links
 from ..needs import PLAIN_HTTP
 from ..remote import outputs, routes
 from ..runtime import bucket_objects, folder_uploads, packages
-from . import build_folder, code_sandbox, package_loading, starts
+from . import build_folder, code_sandbox, derived_fields, package_loading, starts
 
 LOGIN = (
     "def flyte.remote._client.auth._authenticators.factory:get_async_authenticator(insecure_skip_verify,auth_type)",
@@ -140,6 +140,7 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
     bundle_links.FEATURE: (bundle_links.NEEDS, "`include` and `--copy-style all` are refused"),
     bundle_credentials.FEATURE: (bundle_credentials.NEEDS, "`include` and `--copy-style all` are refused"),
     bundle_imports.FEATURE: (bundle_imports.NEEDS, "a bundle has only the loaded modules, and what `include` names"),
+    derived_fields.FEATURE: (derived_fields.NEEDS, "a run of a deployed task must give more fields of a default"),
     packages.FEATURE: (packages.NEEDS, "a package in `src` needs `--root-dir src`"),
     package_loading.FEATURE: (package_loading.NEEDS, "a file in a package is loaded as a script"),
     bucket_objects.FEATURE: (bucket_objects.NEEDS, "buckets are refused"),

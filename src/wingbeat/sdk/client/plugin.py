@@ -14,7 +14,7 @@ from ..remote import outputs
 from ..runtime import bucket_objects, folder_uploads, packages, queues
 from ..runtime.deferred import after_import
 from ..values import hooks as values
-from . import build_folder, code_sandbox, package_loading, speedups
+from . import build_folder, code_sandbox, derived_fields, package_loading, speedups
 from .internals import COMMAND_INPUTS
 
 
@@ -67,6 +67,7 @@ def register_shared() -> None:
     _patch_after_import("flyte._code_bundle.bundle", bundle_imports.FEATURE, bundle_imports.install)
     _patch_after_import("flyte._code_bundle.bundle", bundle_credentials.FEATURE, bundle_credentials.install)
     _patch_after_import(code_sandbox.MODULE, code_sandbox.FEATURE, code_sandbox.install)
+    _patch_after_import(derived_fields.MODULE, derived_fields.FEATURE, derived_fields.install)
     _patch_after_import(packages.RESOLVER, packages.FEATURE, packages.install)
     _patch_after_import("flyte.remote._action", outputs.FEATURE, outputs.install)
     _patch_after_import("flyte.remote._action", outputs.WAITING, outputs.install_waiting)
