@@ -1,5 +1,6 @@
 """The queue in a task's template holds however the task is started, and a queue that was lost is reported."""
 
+import contextlib
 import io
 import tarfile
 
@@ -140,3 +141,20 @@ async def test_a_deployment_without_the_plugin_is_refused_if_its_code_names_a_li
     await deploy("gpu", source)
     await plane.create("deployed-again", task_id=TASK)
     assert (await plane.store.get(plane.id("deployed-again"))).metadata.annotations[ANNOTATION_QUEUE] == "gpu"
+
+
+@pytest.mark.parametrize(
+    ("source", "is_refused"),
+    [
+        (b"env = flyte.TaskEnvironment('env', queue=os.environ['QUEUE'])", True),
+        (b"@env.task(queue=settings.GPU)\ndef main(): ...", True),
+        (b"other = env.clone_with('other', queue='g' + kind)", True),
+        (b"env = flyte.TaskEnvironment('env', queue=None); Worker(queue=jobs); main.override(queue=name)", False),
+    ],
+)
+async def test_a_deployment_without_the_plugin_is_refused_if_its_code_computes_a_queue(
+    plane, deploy, source, is_refused
+):
+    await deploy(None, source)
+    with pytest.raises(ConnectError, match="computes a queue") if is_refused else contextlib.nullcontext():
+        await plane.create("run", task_id=TASK)

@@ -9,12 +9,11 @@ from __future__ import annotations
 import asyncio
 import datetime as dt
 import posixpath
-import re
 import shlex
 import tarfile
 import time
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from cachetools import LRUCache
@@ -129,10 +128,10 @@ def _inspect_archive(storage: Storage, uri: str) -> str:
     return ""
 
 
-def find_in_source(storage: Storage, uri: str, pattern: re.Pattern[bytes]) -> tuple[set[bytes], bool]:
-    """What `findall` finds in an archive's Python files, and whether it has some and all were searched. Raises what
+def find_in_source(storage: Storage, uri: str, find: Callable[[bytes], set[str]]) -> tuple[set[str], bool]:
+    """What `find` finds in an archive's Python files, and whether it has some and all were searched. Raises what
     `reading` does."""
-    found: set[bytes] = set()
+    found: set[str] = set()
     has_source = skipped = False
     with reading(storage, uri) as (_, pieces):
         try:
@@ -143,7 +142,7 @@ def find_in_source(storage: Storage, uri: str, pattern: re.Pattern[bytes]) -> tu
                         if member.size > SEARCH_BYTES:
                             skipped = True
                         else:
-                            found.update(pattern.findall(file.read()))
+                            found.update(find(file.read()))
                             has_source = True
         except (OutOfTime, *BROKEN):  # Such as a pickle
             skipped = True

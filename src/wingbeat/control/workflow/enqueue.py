@@ -176,9 +176,9 @@ class Enqueuer:
             if await self._taken_over(record, spec, taken.event):
                 return
             claimed.add(record.recovered_from)
-        if self._warnings is not None:
-            await self._warnings.admit(parent, request, task)
+        annotations = {} if self._warnings is None else await self._warnings.admit(parent, request, task)
         action = child_action(id, parent, request, recover_from=taken.source)
+        action.metadata.annotations.update(annotations)
         interface, moment = request.task.spec.task_template.interface, moment_of(parent, record, position)
         record.input_version = await self._check_inputs(parent, action, interface, moment)
         await self._normalize_key(action, request.task.spec.task_template)

@@ -42,7 +42,7 @@ from wingbeat.control.tenancy.queues import check_queue, queue_warnings
 from wingbeat.control.tenancy.run_defaults import add_defaults
 from wingbeat.control.tenancy.stored_settings import settings_of, take_over
 from wingbeat.control.workflow.caps import capped_warnings, set_caps
-from wingbeat.control.workflow.task_queues import LostQueues, queue_of_root
+from wingbeat.control.workflow.task_queues import LostQueues, check_in_task, queue_of_root
 from wingbeat.database import Database, RecordNotFound, Records, pending
 from wingbeat.execution.fields import review
 from wingbeat.plugins.attempt.replay import replay_mode
@@ -143,6 +143,7 @@ class Submission:
         check_queue(own, f"task {wanted.task.name}", self._settings)
         check_queue(wanted.run_spec.queue, "this run", self._settings)
         wanted.run_spec.queue = wanted.run_spec.queue or own
+        unsent = {} if wanted.run_spec.queue else check_in_task(wanted.spec.task_template, self._settings)
         if not wanted.run_spec.queue:
             ignored += await self._lost_queues.warnings(wanted.task, wanted.spec.task_template)
             check_queue(stored.run.default_queue.string_value, "the setting run.default_queue", self._settings)
@@ -188,6 +189,7 @@ class Submission:
         record.input_uri, record.run_output_base = input_uri, base
         user = "" if caller().workload else caller_name(wanted.deployed_by)
         annotations = run_annotations(wanted.run_spec, self._settings, start, recover_from=recover_from, user=user)
+        annotations |= unsent
         if wanted.trigger_name and overlap_policy(wanted.run_spec, self._settings.overlap_by_queue) in SERIAL:
             annotations[ANNOTATION_SERIAL_TRIGGER] = f"{wanted.task.name}/{wanted.trigger_name}"
         events = add_defaults(annotations, stored, at, pods=self._settings.runs_pods)

@@ -16,7 +16,7 @@ from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.queues import check_queue, queue_warnings
 from wingbeat.control.workflow.caps import capped_warnings
-from wingbeat.control.workflow.task_queues import LostQueues
+from wingbeat.control.workflow.task_queues import LostQueues, check_in_task
 from wingbeat.database import Database, RecordNotFound, Records
 from wingbeat.plugins.attempt.replay import MODE, OFF, replay_mode
 from wingbeat.resources import ROOT_ACTION, ActionEvent, ActionPhase, Reason, TaskAction, TaskId
@@ -46,8 +46,8 @@ class ChildWarnings:
         self._recorded: set[tuple[str, tuple[str, ...]]] = set()
         """By the parent's uid. It only saves writes."""
 
-    async def admit(self, parent: TaskAction, request: Action, task: TaskId | None) -> None:
-        """Raises InvalidRequest."""
+    async def admit(self, parent: TaskAction, request: Action, task: TaskId | None) -> dict[str, str]:
+        """Returns annotations for the child. Raises InvalidRequest."""
         mode = self._settings.mode
         try:
             warnings = admit(request, mode)
@@ -63,6 +63,9 @@ class ChildWarnings:
             if len(self._recorded) >= _REMEMBERED:
                 self._recorded.clear()
             self._recorded.add(key)
+        if task is None or named_queue(request):
+            return {}
+        return check_in_task(request.task.spec.task_template, self._settings)
 
     async def _of_queue(self, parent: TaskAction, request: Action, task: TaskId | None) -> list[str]:
         queue = named_queue(request)

@@ -12,7 +12,7 @@ from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.debugging import debug_variable
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.attempt.suspension import OPT_IN, may_suspend, suspend_after
-from wingbeat.resources.taskaction import ANNOTATION_POST_MORTEM, ANNOTATION_RECOVER_FROM
+from wingbeat.resources.taskaction import ANNOTATION_LIMITED_QUEUES, ANNOTATION_POST_MORTEM, ANNOTATION_RECOVER_FROM
 from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE, MODE_VARIABLE
 
 MODE = MODE_VARIABLE
@@ -70,4 +70,6 @@ def replay_variables(context: TaskExecutionContext, contract: Contract) -> dict[
         options["recovering"] = True
     if context.id.action == "a0" and action.metadata.annotations.get(ANNOTATION_POST_MORTEM) == context.id.run:
         options["post_mortem"] = True
+    if limited := action.metadata.annotations.get(ANNOTATION_LIMITED_QUEUES):
+        options |= {"limited_queues": limited, "queue": context.queue}
     return {LAUNCH_VARIABLE: msgspec.json.encode(options).decode()}

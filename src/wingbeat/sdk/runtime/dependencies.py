@@ -16,9 +16,10 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from ..needs import replace, unmet
+from ..needs import replace, replace_coroutine, unmet
 from .distributions import UNKNOWN
 from .imports import IMPORTS, TASK
+from .queues import lost_limit
 from .reads import NEEDS as READ_NEEDS
 from .reads import UNATTRIBUTED, reads_of
 from .reads import current as current_reads
@@ -165,6 +166,14 @@ def _saving_first(original: Callable[..., Any]) -> Callable[..., Any]:
     return functools.update_wrapper(step, original)
 
 
+async def _only_in_own_queue(
+    original: Callable[..., Any], tctx: Any, controller: Any, task: Any, *args: Any, **kwargs: Any
+) -> Any:
+    if error := lost_limit(task, launch_options.get({})):
+        return {}, error
+    return await original(tctx, controller, task, *args, **kwargs)
+
+
 def install() -> None:
     """After the replay hooks, so that the record is stored before their journal."""
     if unmet((RUN_TASK,)):  # The guard against termination refuses every task then.
@@ -173,6 +182,7 @@ def install() -> None:
     hide_searches()  # In a fresh interpreter. A fork of the zygote does it when it starts.
     IMPORTS.install()
     replace(RUN_TASK, guarding)
+    replace_coroutine(RUN_TASK, _only_in_own_queue)
     if unmet(NEEDS):
         return
     install_reads()

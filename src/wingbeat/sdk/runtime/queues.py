@@ -7,6 +7,7 @@ The SDK sends a queue only beside a task that it has in source form. It drops th
 from __future__ import annotations
 
 import functools
+from importlib import import_module
 from typing import Any
 
 from ..needs import replace
@@ -27,6 +28,19 @@ NEEDS = (
 def own_queue(template: Any) -> str:
     """Of a `TaskTemplate` message."""
     return str(template.config.get(QUEUE_KEY, ""))
+
+
+def lost_limit(task: Any, options: dict[str, Any]) -> Exception | None:
+    """The error for a task that is about to run outside its own queue. `options` are those of its launch."""
+    own, limited = getattr(task, "queue", None), options.get("limited_queues", "").split(",")
+    if not own or own == options.get("queue") or not any(name and f"{own}/".startswith(f"{name}/") for name in limited):
+        return None
+    error: Exception = import_module("flyte.errors").NonRecoverableError(
+        f"task {task.name} was not started, because its queue {own!r} has a limit that would not apply: the SDK alone "
+        "does not send the queue. Deploy it again with Wingbeat's client plugin, or name a queue for this run or call",
+        code="QueueNotSent",
+    )
+    return error
 
 
 def _with_own_queue(original: Any) -> Any:
