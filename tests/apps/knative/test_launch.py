@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import os
+import shlex
 import signal
 import socket
 import subprocess
@@ -17,6 +18,7 @@ from flyte.io import Dir, File
 from flyteidl2.app.app_definition_pb2 import TimeoutConfig
 from flyteidl2.core.literals_pb2 import KeyValuePair
 from google.protobuf.duration_pb2 import Duration
+from tests.storage.test_bucket_objects import PROGRAM as BUCKET_CHECKS
 from tests.support.waiting import until
 
 from wingbeat.apps.knative import launch, objects
@@ -106,6 +108,7 @@ class Containers:
 
     def start(self, arguments, before="true", **env):
         env |= {"PATH": f"{self.folder}:{Path(sys.executable).parent}:{os.defpath}", "PORT": str(free_port())}
+        env["TMPDIR"] = str(self.folder)
         unshare = ["unshare", "-Urpf", "--mount-proc", "--kill-child", "sh", "-ec", f'{before}; exec "$@"', "sh"]
         with (self.folder / "log").open("a") as log:
             process = subprocess.Popen([*unshare, *arguments], env=env, cwd=self.folder, stdout=log, stderr=log)
@@ -275,3 +278,13 @@ def test_a_mounted_folder_has_the_files_of_the_image_and_is_writable(containers,
     process.wait(60)
     assert containers.log().splitlines() == ["from the image", "downloaded", "ok"]
     (image / "base").chmod(0o755)
+
+
+@pytest.mark.parametrize("check", ["names", "unfinished_writes"])
+def test_the_apps_processes_keep_objects_whole_without_the_plugin(containers, convert, tmp_path, check):
+    without_plugin = "sys.modules['wingbeat'] = sys.modules['wingbeat_client'] = None"
+    arguments = running(convert, shlex.join([sys.executable, str(BUCKET_CHECKS), without_plugin, check]) + " && >whole")
+    env = {"PATH": f"{tmp_path}:{Path(sys.executable).parent}:{os.defpath}", "PORT": str(free_port())}
+    env |= {"TMPDIR": str(tmp_path), "HOME": str(tmp_path)}
+    done = subprocess.run(arguments, env=env, cwd=tmp_path, capture_output=True, text=True)
+    assert (tmp_path / "whole").exists(), done.stderr

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import copy
+import functools
 import json
 from pathlib import Path
 
@@ -18,7 +19,7 @@ from wingbeat.apps.knative.objects import GRACE, NUMBER
 from wingbeat.apps.knative.template import MOUNT_VOLUME, Json, primary_container
 from wingbeat.apps.mounts import with_final_slashes
 from wingbeat.apps.specs import parse
-from wingbeat.sdk.bundle import bundle
+from wingbeat.sdk.bundle import bundle, library
 from wingbeat.sdk.runtime import app_init
 
 INIT = "wingbeat.dev/init"
@@ -69,6 +70,7 @@ def template(revision: Revision, current: Json) -> Json:
         "out_of_time": shutdown.out_of_time(seconds),
         "folders": {each["mountPath"]: f"{_VOLUMES}/{each['name']}" for each in covered},
         "copied": f"{_VOLUMES}/{SIDECAR}/copied" if covered else "",
+        "startup": _startup_files(),
     }
     # In base64 for the same reasons as the bundle.
     init = [
@@ -87,6 +89,17 @@ def template(revision: Revision, current: Json) -> Json:
         _add_sidecar(result["spec"], own, {part: init}, [each["name"] for each in covered])
         own["ports"] = own.get("ports") or [{"containerPort": revision.port}]  # It marks the container that serves.
     return result
+
+
+@functools.cache
+def _startup_files() -> dict[str, str]:
+    """For `app_init.extend_to_children`."""
+    runtime = Path(app_init.__file__).parent
+    files = {
+        "sitecustomize.py": (runtime.with_name("startup") / "sitecustomize.py").read_bytes(),
+        "patches": library(runtime / "app_patches.py"),
+    }
+    return {name: base64.b64encode(content).decode() for name, content in files.items()}
 
 
 def without_programs(current: Json) -> Json:

@@ -198,6 +198,21 @@ def copy_image_files(folders: dict[str, str], done: str) -> None:
     open(done, "w").close()
 
 
+def extend_to_children(files: dict[str, str]) -> None:
+    """Put these files, which are in base64, on the PYTHONPATH, so that each Python process of the app patches the SDK.
+    The root file system may be read-only, but `fserve` itself needs a working folder that is not."""
+    for parent in filter(None, (os.environ.get("TMPDIR"), "/tmp", "/dev/shm", ".")):
+        folder = os.path.abspath(f"{parent}/.wingbeat-{os.urandom(8).hex()}")  # noqa: PTH100
+        with contextlib.suppress(OSError):
+            os.mkdir(folder)  # noqa: PTH102
+            for name, content in files.items():
+                with open(f"{folder}/{name}", "wb") as file:
+                    file.write(binascii.a2b_base64(content))
+            os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [folder, os.environ.get("PYTHONPATH")]))
+            return
+    sys.exit("wingbeat: this app cannot write to /tmp or its working folder; mount a volume at one of them")
+
+
 def main(encoded: str, *command: str) -> int:
     settings = json.loads(binascii.a2b_base64(encoded))
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # The first process has no default handlers.
@@ -209,6 +224,7 @@ def main(encoded: str, *command: str) -> int:
             signal.pause()
     while done and not os.path.exists(done):
         time.sleep(0.01)
+    extend_to_children(settings["startup"])
     return Init(settings, list(command)).run()
 
 

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 _FOLDER = os.path.dirname(os.path.abspath(__file__))
 _PACKAGE = os.path.dirname(os.path.dirname(_FOLDER))
+_POD_PATCHES = os.path.join(_FOLDER, "patches")
+"""An app's pod has only a copy of this file, and beside it the `bundle.library` of runtime/app_patches.py."""
 
 
 class _Finder:
@@ -44,7 +46,10 @@ class _Loader:
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
         # The attributes rule out other modules with these names.
-        if hasattr(module, "TaskEnvironment"):
+        if os.path.exists(_POD_PATCHES):
+            if hasattr(module, "TaskEnvironment"):
+                _patch_in_pod()
+        elif hasattr(module, "TaskEnvironment"):
             __import__("_wingbeat.sdk.task", fromlist=["require"]).require(main=False)
         elif hasattr(module, "SocketIO") and sys.version_info >= (3, 10) and "WINGBEAT_TOKEN" in os.environ:
             __import__("_wingbeat.sdk.runtime.ports", fromlist=["install"]).install()
@@ -86,6 +91,14 @@ class _BundleFinder:
             if not file.startswith(own) and "-packages/" not in file[len(project) :]:
                 return project
         return ""
+
+
+def _patch_in_pod() -> None:
+    import zlib
+
+    with open(_POD_PATCHES, "rb") as file:
+        exec(zlib.decompress(file.read()), {})
+    sys.modules["_wingbeat.sdk.runtime.app_patches"].install()
 
 
 def _rank_modules_last() -> None:
