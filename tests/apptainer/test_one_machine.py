@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.support import apptainer
+from tests.support import apptainer, moving_tag
 from tests.support.server import Server
 from tests.support.waiting import until
 
@@ -114,3 +114,19 @@ def test_no_command_line_has_a_secret_and_an_abort_reaches_the_task(server):
 def test_a_built_image_stays_an_environment(server):
     prefix, said = output(server.go("built", "main"))
     assert (Path(prefix).parent, said) == (server.data / "images/envs", "built\n")
+
+
+def test_each_run_gets_what_the_registry_has_under_latest(server, tmp_path):
+    (folder := tmp_path / "program").mkdir()
+    with moving_tag.registry(tmp_path / "registry") as registry:
+        image = f"{registry.address}/tool"
+        registry.push("old")
+        assert moving_tag.said(server, folder, image) == "old"
+        registry.push("new")
+        assert moving_tag.said(server, folder, image) == "new"
+        registry.requests()
+        assert moving_tag.said(server, folder, f"{image}:latest", 3) == "new new new"
+        assert registry.requests() == (1, 0)
+        registry.stop()
+        error = moving_tag.said(server, folder, image)
+        assert error.startswith("ImagePullFailed") and "may be outdated" in error

@@ -7,11 +7,12 @@ import re
 import sys
 
 import pytest
+from tests.support import moving_tag
 from tests.support.podman import podman_store
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
-from base_image import make
+from base_image import NAME, make
 
 pytestmark = [pytest.mark.podman, pytest.mark.timeout(600)]
 
@@ -72,3 +73,37 @@ def test_tasks_run_in_containers_of_the_image_that_was_built_and_outlive_the_ser
     server.flyte("abort", "run", run)
     assert server.finish(run)["phase"] == "ABORTED"
     server.until(run, lambda actions: not containers(server))
+
+
+def test_a_python_task_runs_in_a_local_image_without_a_tag(boxes, tmp_path):
+    boxes.run("podman", "tag", NAME, "own")
+    (folder := tmp_path / "program").mkdir()
+    (folder / "own.py").write_text(
+        "import flyte, sys\n"
+        "env = flyte.TaskEnvironment('own', image=flyte.Image.from_base('own'))\n"
+        "@env.task\n"
+        "def prefix() -> str: return sys.prefix\n"
+    )
+    assert boxes.go("own", "prefix", cwd=folder, timeout=200)["outputs"] == ["/opt/venv"]
+
+
+def test_each_run_gets_what_the_registry_has_under_latest(server_with, tmp_path):
+    (folder := tmp_path / "program").mkdir()
+    with podman_store() as variables, moving_tag.registry(tmp_path / "registry") as registry:
+        (tmp_path / "registries.conf").write_text(f'[[registry]]\nlocation = "{registry.address}"\ninsecure = true\n')
+        variables["CONTAINERS_REGISTRIES_CONF"] = str(tmp_path / "registries.conf")
+        server, image = server_with(**variables, WINGBEAT_CONTAINERS="podman"), f"{registry.address}/tool"
+        registry.push("old")
+        assert moving_tag.said(server, folder, image) == "old"
+        registry.push("new")
+        assert moving_tag.said(server, folder, image) == "new"
+        registry.requests()
+        assert moving_tag.said(server, folder, f"{image}:latest", 3) == "new new new"
+        assert registry.requests()[0] == 1
+
+        server.run("podman", "tag", image, "own", f"{registry.address}/unpushed", f"{image}:1")
+        assert moving_tag.said(server, folder, f"{registry.address}/unpushed") == "new"
+        registry.stop()
+        assert [moving_tag.said(server, folder, each) for each in ("own", f"{image}:1")] == ["new", "new"]
+        error = moving_tag.said(server, folder, image)
+        assert error.startswith("ImagePullFailed") and "a tag other than `latest`" in error

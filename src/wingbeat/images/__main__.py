@@ -40,6 +40,7 @@ from wingbeat.images.recipe import PackagesOf, Recipe, read_spec
 from wingbeat.images.resolve import is_only_python, reference
 from wingbeat.images.running import Log
 from wingbeat.images.store import Environment, EnvironmentStore
+from wingbeat.images.tags import Version
 from wingbeat.sdk.text import advice
 from wingbeat.storage import open_storage
 
@@ -67,6 +68,8 @@ def _arguments(argv: list[str]) -> argparse.Namespace:
     overlay.add_argument("--name", required=True)
     prebuilt = commands.add_parser("pull")
     prebuilt.add_argument("--source", required=True)
+    prebuilt.add_argument("--reference", required=True)
+    prebuilt.add_argument("--nonce", required=True)
     prebuilt.add_argument("--program", required=True)
     for command in (rebuild, base, overlay, prebuilt):
         command.add_argument("--result", required=True, type=Path)
@@ -157,7 +160,8 @@ class Session:
         return environment
 
     def pull(self) -> Environment:
-        return pull(self.given.source, self.given.program, self.store, self.log, self.limits, os.environ)
+        version = Version(self.given.reference, self.given.nonce)
+        return pull(self.given.source, version, self.given.program, self.store, self.log, self.limits, os.environ)
 
     def _describe(self, interpreter: str) -> tuple[Python, tuple[str, ...]]:
         directory = Path(interpreter).parent.parent

@@ -122,7 +122,7 @@ class Environments:
         of_workers: Environments | None = None,
     ) -> None:
         """`private` are the variables that builds get and no launch writes down. With `containers` tasks run in those
-        of their images. `home` replaces the user's as HOME of launches. `prebuilt` is for `Here.prebuilt`. `shows`
+        of their images. `home` replaces the user's as HOME of launches. `prebuilt` runs `Foreign` images. `shows`
         is for `is_visible`. `of_workers` is where reusable workers run, if that differs."""
         self._shows = shows
         self._of_workers = of_workers
@@ -244,11 +244,9 @@ class Environments:
             return await self._with_sdk(own, here.python, here.sdk, rule.sdk, id, token)
         if isinstance(rule, Refused):
             raise PermanentPluginError("ImageRefused", rule.message)
-        if isinstance(rule, Foreign) and self._prebuilt is not None:
-            return await self._prebuilt.find(id, template, token)
         if isinstance(rule, Foreign):
-            assert self._containers is not None
-            return self._containers.place(image, f"image {image}: in a {self._engine} container")
+            assert self._prebuilt is not None
+            return await self._prebuilt.find(id, template, token)
         if found := await self._take_intact(rule, id, token):
             if self._containers is not None:
                 what = f"Python {found.python_version}, flyte {found.sdk_version}"

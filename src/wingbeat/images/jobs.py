@@ -15,8 +15,10 @@ from wingbeat.images import pythons
 from wingbeat.images.environments import base_name, overlay_name
 from wingbeat.images.isolation import BuildIsolation
 from wingbeat.images.ondemand import Job
+from wingbeat.images.pull import digest_of_version
 from wingbeat.images.resolve import Base, Named, Overlay
 from wingbeat.images.store import EnvironmentStore
+from wingbeat.images.tags import Version
 from wingbeat.machine import ProcessStatus
 from wingbeat.machine.launch.variables import matching
 
@@ -94,9 +96,10 @@ class BuildCommands:
         key = f"{self._engine}{digest}-{wanted.project}".rstrip("-")
         return self._job(key, f"image {wanted.name}", words, self._common)
 
-    def pull(self, source: str, digest: str, program: str) -> Job:
-        words = ("pull", f"--source={source}", f"--program={program}")
-        job = self._job(f"pull-{digest}", f"image {source}", words, self._common)
+    def pull(self, source: str, version: Version, program: str) -> Job:
+        words: tuple[str, ...] = ("pull", f"--source={source}", f"--program={program}")
+        words += (f"--reference={version.reference}", f"--nonce={version.nonce}")
+        job = self._job(f"pull-{digest_of_version(version)}", f"image {source}", words, self._common)
         return msgspec.structs.replace(job, verb="pulled", code="ImagePullFailed", private=matching(["APPTAINER_*"]))
 
     def _job(self, key: str, title: str, words: tuple[str, ...], common: tuple[str, ...]) -> Job:

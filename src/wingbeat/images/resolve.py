@@ -106,6 +106,12 @@ def is_prebuilt(image: str) -> bool:
     return isinstance(resolve(image, Here(interpreter="", prebuilt=True)), Foreign)
 
 
+def may_move(image: str) -> bool:
+    """By the convention that Kubernetes also follows when it decides whether to pull."""
+    name = image.rpartition("/")[2]
+    return bool(name) and "@" not in name and name.partition(":")[2] in ("", "latest")
+
+
 def resolve(image: str, here: Here) -> Rule:
     """The rule for an image reference."""
     if image == BUILDER:

@@ -90,12 +90,6 @@ def changed_variable(old: dict[str, str], new: dict[str, str]) -> str:
     return next((f"the environment variable {name} changed" for name in names if old.get(name) != new.get(name)), "")
 
 
-def may_move(image: str) -> bool:
-    """By the convention that Kubernetes also follows when it decides whether to pull."""
-    name = image.rpartition("/")[2]
-    return bool(name) and "@" not in name and name.partition(":")[2] in ("", "latest")
-
-
 def read_image_cache(image_cache: str) -> dict[str, object] | None:
     """The images in the SDK's argument `--image-cache`, by environment. None if it cannot be read."""
     try:

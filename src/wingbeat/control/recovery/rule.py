@@ -17,12 +17,13 @@ from typing import NamedTuple
 import msgspec
 
 from wingbeat.catalog.versions import changed_data
-from wingbeat.control.data.code import changed_variable, code_of, may_move
+from wingbeat.control.data.code import changed_variable, code_of
 from wingbeat.control.recovery.cluster_objects import described
 from wingbeat.control.recovery.effects import Effects, History, first_change
 from wingbeat.control.recovery.present import Present
 from wingbeat.control.recovery.provenance import Provenance
 from wingbeat.control.recovery.secret_versions import UNREADABLE
+from wingbeat.images.resolve import may_move
 from wingbeat.resources.dependencies import Read
 from wingbeat.resources.observation import UNCHECKED, Access
 from wingbeat.resources.records import Rerun

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import contextlib
 import hashlib
 import json
 import re
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
@@ -16,6 +18,8 @@ from wingbeat.images.recipe import digest_of
 
 TIMEOUT = 10.0
 _MANIFESTS = "application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json"
+_INDEXES = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json"
+_LOOPBACK = re.compile(r"(localhost|127\.0\.0\.1)(:\d+)?")
 _COMPONENT = re.compile(r"[a-z0-9]+((\.|_|-+)[a-z0-9]+)*")
 _HUB, _HUB_API = "docker.io", "registry-1.docker.io"
 _HUB_SITE = "https://hub.docker.com/v2"
@@ -85,7 +89,8 @@ class Registry:
         async with self._session(url, repository) as http:
             response = await http.get(url, headers=headers)
             if response.status_code == 401:
-                headers |= await _authorize(http, response.headers.get("www-authenticate", ""), path, login)
+                # Some registries refuse a token for only pulling from a repository that does not exist yet.
+                headers |= await _authorize(http, response, f"repository:{path}:pull,push", login)
                 response = await http.get(url, headers=headers)
             if response.status_code == 404:
                 return ""
@@ -132,6 +137,33 @@ class Registry:
             raise RegistryError(f"cannot query the registry at {url}: {error!r}") from error
 
 
+async def tag_digest(repository: str, tag: str, logins: Logins) -> str:
+    """What a tag of any registry stands for. A login under the empty name is for all. Raises RegistryError."""
+    host, _, path = _canonical(repository).partition("/")
+    if not path or not (host == "localhost" or "." in host or ":" in host):
+        host, path = _HUB, repository
+    if host == _HUB and "/" not in path:
+        path = f"library/{path}"
+    login = logins.get(host) or logins.get("")
+    address = f"{_HUB_API if host == _HUB else host}/v2/{path}/manifests/{tag}"
+    headers = {"accept": f"{_INDEXES}, {_MANIFESTS}"}
+    trusted = await asyncio.to_thread(ssl.create_default_context)  # The host's authorities, as for a pull.
+    try:
+        async with httpx.AsyncClient(timeout=TIMEOUT, follow_redirects=True, verify=trusted) as http:
+            try:  # Docker Hub does not count HEAD as a pull.
+                response = await http.head(url := f"https://{address}", headers=headers)
+            except httpx.ConnectError:
+                if not _LOOPBACK.fullmatch(host):
+                    raise
+                response = await http.head(url := f"http://{address}", headers=headers)
+            if response.status_code == 401:
+                headers |= await _authorize(http, response, f"repository:{path}:pull", login)
+                response = await http.head(url, headers=headers)
+            return str(response.raise_for_status().headers["docker-content-digest"])
+    except (httpx.HTTPError, httpx.InvalidURL, LookupError) as error:
+        raise RegistryError(f"cannot query the registry at {address}: {error!r}") from error
+
+
 def _json(response: httpx.Response) -> dict[str, Any]:
     """Empty unless the body is a JSON object."""
     try:
@@ -148,13 +180,13 @@ def _explanation(response: httpx.Response) -> str:
     return ""
 
 
-async def _authorize(http: httpx.AsyncClient, challenge: str, path: str, login: Any) -> dict[str, str]:
+async def _authorize(http: httpx.AsyncClient, refusal: httpx.Response, scope: str, login: Any) -> dict[str, str]:
     """The header that answers a Basic or Bearer challenge."""
+    challenge = refusal.headers.get("www-authenticate", "")
     basic = {"authorization": f"Basic {login['auth']}"} if login else {}
     if not challenge.lower().startswith("bearer "):
         return basic
     fields = dict(re.findall(r'(\w+)="([^"]*)"', challenge))
-    # Some registries refuse a token for only pulling from a repository that does not exist yet.
-    query = {"service": fields.get("service", ""), "scope": f"repository:{path}:pull,push"}
+    query = {"service": fields.get("service", ""), "scope": scope}
     issued = _json((await http.get(fields["realm"], params=query, headers=basic)).raise_for_status())
     return {"authorization": f"Bearer {issued.get('token') or issued['access_token']}"}

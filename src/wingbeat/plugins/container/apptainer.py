@@ -7,26 +7,15 @@ import re
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol
 
 from wingbeat.plugins.container.apptainer_launcher import SETTABLE
-from wingbeat.plugins.container.confined import has_built_image
-from wingbeat.plugins.process import Pending, Place, Places
 from wingbeat.plugins.protocol import PermanentPluginError
-from wingbeat.resources import ActionId
 
 LAUNCHER = Path(__file__).with_name("apptainer_launcher.py")
 OPTIONS = "wingbeat.apptainer_options"
 """A key of a task template's `config`, with a JSON list of further options for `apptainer exec`."""
 _REFERENCE = re.compile(r"(?P<scheme>(docker|oras|library)://)?[A-Za-z0-9][-\w.:/@]*", re.ASCII)
 _TAG_AND_DIGEST = re.compile(r":[-\w.]+(?=@)")
-
-
-class ImageFiles(Places, Protocol):
-    """`find` pulls a template's image and holds it."""
-
-    def path(self, image: str) -> str:
-        """The image's file, once `find` has returned a place."""
 
 
 def source_of(image: str) -> str:
@@ -85,22 +74,3 @@ def words(
         *(("--socket", socket) if socket else ()),  # A word of its own; see `LaunchSpec.socket`.
         *("--", *command),
     ]
-
-
-class AfterPull:
-    """The places of container tasks, once their image is there. See `Places`."""
-
-    def __init__(self, places: Places, files: ImageFiles) -> None:
-        self._places, self._files = places, files
-
-    async def find(self, id: ActionId, template: Any, token: str) -> Place | Pending:
-        if not has_built_image(template) and isinstance(pull := await self._files.find(id, template, token), Pending):
-            return pull
-        return await self._places.find(id, template, token)
-
-    async def release(self, token: str) -> None:
-        await self._places.release(token)
-        await self._files.release(token)
-
-    async def held(self) -> list[str]:
-        return sorted({*await self._places.held(), *await self._files.held()})

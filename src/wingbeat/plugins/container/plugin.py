@@ -43,6 +43,7 @@ from wingbeat.plugins.container.engines import (
     words,
     works,
 )
+from wingbeat.plugins.container.pulling import AfterPull, Pulls
 from wingbeat.plugins.container.requests import data_request, with_inputs
 from wingbeat.plugins.process import Place, ProcessPlugin, ProcessSettings
 from wingbeat.plugins.process.specs import Specs
@@ -64,12 +65,10 @@ class ContainerSpecs(Specs):
         choice: Choice,
         hidden: Sequence[str],
         confined: Confined | None = None,
-        files: apptainer.ImageFiles | None = None,
         is_prebuilt: Callable[[str], bool] | None = None,
     ) -> None:
         super().__init__(settings, secrets)
         self._is_prebuilt = is_prebuilt
-        self._files = files
         self._confined = confined
         self._bubblewrap_works = False
         self._storage = storage
@@ -78,17 +77,21 @@ class ContainerSpecs(Specs):
         self._engine = ""
         self._lock = asyncio.Lock()
 
-    async def engine(self, context: TaskExecutionContext) -> str:
-        """The engine of this computer, found once it is needed. Raises PermanentPluginError."""
+    async def find_engine(self) -> str:
+        """The engine of this computer, found once it is needed. Raises NoEngine."""
         async with self._lock:
             if not self._engine:
-                try:
-                    self._engine = await choose(self._choice)
-                except NoEngine as error:
-                    raise PermanentPluginError(
-                        "NoContainerEngine", f"no container runtime is available for {context.id}: {error}"
-                    ) from error
+                self._engine = await choose(self._choice)
         return self._engine
+
+    async def engine(self, context: TaskExecutionContext) -> str:
+        """Raises PermanentPluginError."""
+        try:
+            return await self.find_engine()
+        except NoEngine as error:
+            raise PermanentPluginError(
+                "NoContainerEngine", f"no container runtime is available for {context.id}: {error}"
+            ) from error
 
     async def _confinement(self, context: TaskExecutionContext) -> Confined | None:
         """None where the task runs with the server's engine instead. Raises PermanentPluginError."""
@@ -145,7 +148,7 @@ class ContainerSpecs(Specs):
         check = memory_check(engine, token)
         container = Container(
             name=token,
-            image=template.image,
+            image=place.image or template.image,
             command=tuple(command[:split]),
             args=tuple(command[split:]),
             variables=tuple(
@@ -193,10 +196,9 @@ class ContainerSpecs(Specs):
     def _words(self, engine: str, container: Container, spec: LaunchSpec) -> list[str]:
         if engine != "apptainer":
             return words(engine, container)
-        assert self._files is not None
         return apptainer.words(
             spec.interpreter,
-            self._files.path(container.image),
+            container.image,
             (*container.command, *container.args),
             variables=container.variables,
             literal=literal_variables(spec.env),
@@ -219,18 +221,17 @@ class ContainerPlugin(ProcessPlugin):
         choice: Choice = "auto",
         hidden: Sequence[str] = (),
         confined: Confined | None = None,
-        files: apptainer.ImageFiles | None = None,
+        pulls: Pulls | None = None,
         is_prebuilt: Callable[[str], bool] | None = None,
     ) -> None:
-        """`choice` is the engine that runs commands; Apptainer needs `files`. What runs on this computer itself does
+        """`choice` is the engine that runs commands; Apptainer needs `pulls`. What runs on this computer itself does
         not see `hidden`. An image that `is_prebuilt` is refused where bubblewrap would run the command without it."""
         places = ContainerPlaces(settings.places, confined) if confined else settings.places
-        if choice == "apptainer" and files:
-            places = apptainer.AfterPull(places, files)
+        specs = ContainerSpecs(settings, secrets, storage, choice, hidden, confined, is_prebuilt)
+        if pulls:
+            places = AfterPull(places, pulls, specs.find_engine)
         super().__init__(machine, storage, secrets, msgspec.structs.replace(settings, places=places))
-        self._specs: ContainerSpecs = ContainerSpecs(
-            settings, secrets, storage, choice, hidden, confined, files, is_prebuilt
-        )
+        self._specs: ContainerSpecs = specs
 
     async def finalize(self, context: TaskExecutionContext) -> None:
         token = str((context.state or {}).get("token", ""))

@@ -25,6 +25,8 @@ class Place(msgspec.Struct, frozen=True, kw_only=True):
     """The folder in which `variables` expect what the image stores below `~`."""
     within: Callable[[LaunchSpec], LaunchSpec] | None = None
     """Puts the finished launch into a container."""
+    image: str = ""
+    """What the engine of a container task runs in place of the template's image: a file, or a reference by digest."""
     reason: str = ""
     """Why it is this one, for the details of the action; empty when there is nothing to say."""
 

@@ -31,6 +31,7 @@ from wingbeat.images import BuildCommands, Containers, Environments, Environment
 from wingbeat.images.compiler import Compiler
 from wingbeat.images.prebuilt import PrebuiltImages
 from wingbeat.images.resolve import is_prebuilt
+from wingbeat.images.tags import MovingTags
 from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine, Machine
 from wingbeat.machine.launch.variables import host_variables, matching
@@ -258,7 +259,7 @@ class Server(Assembly):
                 choice=settings.container_engine,
                 hidden=tuple(map(str, hidden or (data, self.folder.runtime_dir))),
                 confined=confined_containers(settings, self.folder, self._places),
-                files=self._prebuilt,
+                pulls=self._prebuilt,
                 is_prebuilt=is_prebuilt if needs_images else None,
             )
 
@@ -402,17 +403,21 @@ class Server(Assembly):
         if settings.isolation == "sandbox":
             options["shows"] = shown_in_sandboxes(settings, self.folder)
         environments = Environments(images, here, builds, commands, **options)
+        tags = MovingTags(self._requeue, settings.image_build_timeout)
+        self._stack.push_async_callback(tags.close)
+        python, storage = str(settings.python), settings.storage_uri
+        containers = Containers(engine, interpreter=python, storage=storage) if engine else None
         self._prebuilt = PrebuiltImages(
-            images, builds, commands, interpreter=str(settings.python), storage=settings.storage_uri
+            images, builds, commands, tags, interpreter=python, storage=storage, containers=containers
         )
         if settings.images == "apptainer":
             here = msgspec.structs.replace(here, prebuilt=True)
             return environments, Environments(images, here, builds, commands, prebuilt=self._prebuilt, **options)
-        if not engine:
+        if containers is None:
             return environments, environments
-        containers = Containers(engine, interpreter=str(settings.python), storage=settings.storage_uri)
         here = msgspec.structs.replace(here, containers=True)
         options = {"containers": containers, "shows": containers.shows, "of_workers": environments}
+        options["prebuilt"] = self._prebuilt
         return environments, Environments(images, here, builds, of_tasks, private=private, **options)
 
     async def _launch_tokens(self) -> list[str]:
