@@ -261,3 +261,9 @@ def test_free_disk_space_is_a_metric(team):
 def test_restarting_an_app_needs_a_runner_of_its_project(team, member, roles, status):
     answer = team.http.post("/wingbeat/apps/restart", json=id_in("default"), headers=bearer(team.user(roles)[1]))
     assert (answer.status_code, "is stopped" in answer.text) == (status, status == 409)
+
+
+def test_the_refusal_to_create_a_project_names_the_role_that_would_do(team):
+    _, key = team.user({"default": "admin"})
+    refused = team.rpc(key, "project.ProjectService/CreateProject", project={"id": "new"})
+    assert "needs the admin role in all projects" in refused["message"]

@@ -21,6 +21,8 @@ class Rule(msgspec.Struct, frozen=True):
     references: tuple[str, ...] = ()
     """Paths to further identifiers, whose projects need the viewer role."""
     public: bool = False
+    everywhere: bool = False
+    """The role is needed in all projects, whichever the request names."""
 
     @property
     def changes(self) -> bool:
@@ -34,7 +36,7 @@ class Rule(msgspec.Struct, frozen=True):
         if self.role is None:
             return
         for target in self.targets(request) or [""]:
-            project = project_of(target)
+            project = "" if self.everywhere else project_of(target)
             if (project or not self.filtered) and (self.changes or not _is_builtin(target, operation)):
                 principal.require(self.role, project or ALL_PROJECTS, operation)
         for path in self.references:
@@ -146,7 +148,9 @@ _SERVICES = {
     "imagebuilder.ImageService": {"GetImage": AUTHENTICATED},
     "org.DomainService": {"ListDomains GetDomain": AUTHENTICATED, "CreateDomain UpdateDomain DeleteDomain": admin()},
     "project.ProjectService": {
-        "CreateProject UpdateProject": admin("project.id"),
+        # A role in this ID is not enough, because the request may name another organization.
+        "CreateProject": Rule(Role.ADMIN, ("project.id",), everywhere=True),
+        "UpdateProject": admin("project.id"),
         "GetProject": viewer("id"),
         "ListProjects": filtered(),
     },

@@ -127,8 +127,6 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
 
     async def create_project(self, request: Any, ctx: Any) -> Any:
         project = request.project
-        # A role in this ID is not enough, because the request may name another organization.
-        caller().require(Role.ADMIN, "", "CreateProject")
         check_lengths(request)
         if not _ID.fullmatch(project.id):
             raise InvalidRequest(
