@@ -49,7 +49,7 @@ restart. `wingbeat config` prints the effective values and their sources; add `-
 
 The file is the one given with `--config` or `WINGBEAT_CONFIG`, or else `wingbeat.yaml` in the data folder. It must be
 UTF-8. A server logs a warning for keys that only another command uses, and rejects unknown keys and variables that
-nearly match a setting.
+nearly match a setting or paraphrase a protective one.
 
 ```yaml
 memory: 8GiB

@@ -83,12 +83,34 @@ def test_a_plugin_that_needs_a_machine_is_skipped_on_a_cluster(monkeypatch):
         ("GC_TLL", "GC_TTL"),
         ("DAT_PORT", "DATA_PORT"),
         ("AUHT", "AUTH"),
+        ("AUTHENTICATION", "AUTH"),
+        ("ENABLE_AUTH", "AUTH"),
+        ("REQUIRE_LOGIN", "AUTH"),
+        ("ADMIN_PASSWORD", "AUTH"),
+        ("SECURE", "AUTH"),
+        ("HTTPS", "TLS"),
+        ("SSL_CERT", "TLS"),
+        ("USE_TLS", "TLS"),
+        ("SANDBOX", "ISOLATION"),
+        ("ISOLATE_TASKS", "ISOLATION"),
+        ("SSO", "OIDC_ISSUER"),
+        ("OAUTH_URL", "OIDC_ISSUER"),
     ],
 )
 def test_a_misspelt_variable_is_refused(config, monkeypatch, typo, meant):
     monkeypatch.setenv(f"WINGBEAT_{typo}", "1")
     with pytest.raises(SettingsError, match=f"did you mean WINGBEAT_{meant}"):
         load_settings({}, config, "serve")
+
+
+def test_the_variables_that_tasks_clients_and_tests_get_are_accepted(config, monkeypatch):
+    root = Path(__file__).parents[2]
+    sources = (file.read_text() for folder in ("src", "packages", "scripts") for file in (root / folder).rglob("*.py"))
+    used = {name for text in sources for name in re.findall(r'"WINGBEAT_(\w+)"', text)}
+    for name in {*used, "RUN_AUTHOR", "LESSON", "COLOUR"}:
+        if name.lower() not in (*Settings.model_fields, "config"):
+            monkeypatch.setenv(f"WINGBEAT_{name}", "1")
+    load_settings({}, config, "serve")
 
 
 def test_documented_and_retired_variables_and_those_of_kubernetes_services_are_accepted(config, monkeypatch):

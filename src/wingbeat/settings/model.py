@@ -49,6 +49,13 @@ _NOT_A_DATABASE = re.compile(
 """A mistyped URL or a libpq connection string, which would otherwise become the name of an SQLite file."""
 _SERVICE_LINK = re.compile(r"^\w+(_SERVICE_(HOST|PORT)\w*=|_PORT_\d+_\w+=|_PORT=(tcp|udp|sctp)://)")
 """What Kubernetes sets in a pod for each Service of its namespace."""
+_PROTECTIONS = {
+    "OIDC_ISSUER": r"OIDC|OPENID|OAUTH2?|SSO",
+    "TLS": r"M?TLS|SSL|HTTPS|CERTS?|CERTIFICATES?",
+    "ISOLATION": r"ISOLAT[A-Z]+|(?<!CODE_)SANDBOX[A-Z]*",  # `flyte.sandbox` tasks have WINGBEAT_CODE_SANDBOX.
+    "AUTH": r"AUTH[NZ]?|AUTHENTI[A-Z]+|AUTHORI[A-Z]+|LOGINS?|PASSWORDS?|RBAC|SECURE|SECURITY",
+}
+"""Settings that protect a server, each with the words in the names that users may guess for it."""
 
 
 class SettingsError(Exception):
@@ -415,9 +422,16 @@ def _check_variables() -> list[str]:
             continue
         if name.lower() in RETIRED_NAMES:
             warnings.append(f"ignoring {variable}: this setting no longer exists")
-        elif value and (near := difflib.get_close_matches(name, names, 1, cutoff=0.75)):  # One slip in four letters
-            raise SettingsError(f"{variable} is not a setting; did you mean {ENV_PREFIX}{near[0]}? Correct or unset it")
+        elif value and (meant := _meant_by(name, names)):
+            raise SettingsError(f"{variable} is not a setting; did you mean {ENV_PREFIX}{meant}? Correct or unset it")
     return warnings
+
+
+def _meant_by(name: str, settings: list[str]) -> str:
+    """The setting that an unknown name misspells or paraphrases; empty if there is none."""
+    near = difflib.get_close_matches(name, settings, 1, cutoff=0.75)  # One slip in four letters
+    guessed = [setting for setting, words in _PROTECTIONS.items() if re.search(f"(^|_)({words})(_|$)", name)]
+    return next(iter(near + guessed), "")
 
 
 def _without_retired(layer: str, values: dict[str, Any], warnings: list[str]) -> dict[str, Any]:
