@@ -121,7 +121,7 @@ def _of_deployed_task(command: Any) -> _Deployed:
     parameters = {each.name: each.parameter for each in spec.default_inputs}
     defaults = {name: each.default for name, each in parameters.items() if each.HasField("default")}
     notes = {name: each.var.type.annotation.annotations for name, each in parameters.items()}
-    plans = {name: json.loads(each[PLAN_KEY]) for name, each in notes.items() if PLAN_KEY in each}
+    plans = {name: json.loads(str(each[PLAN_KEY])) for name, each in notes.items() if PLAN_KEY in each}
     return _Deployed(types, defaults, plans)
 
 
