@@ -11,6 +11,7 @@ import http.server
 import importlib.util
 import io
 import itertools
+import json
 import logging
 import os
 import queue
@@ -299,6 +300,74 @@ def renames_a_row():
     WIDE.loc[9_999, "name"] += "b"
 
 
+RECORDS = [{"n": number, "seen": []} for number in range(20_000)]
+
+
+class Embedding:
+    def __init__(self):
+        self.weights = {"rows": [0.5] * 100_000}
+
+    def nudge(self):
+        self.weights["rows"][-1] += 1
+        return 1
+
+
+MODELS = [Embedding()]
+
+
+def writes_in_a_loop():
+    for number, record in enumerate(RECORDS):
+        if number == 19_999:
+            record["n"] += 1
+
+
+def writes_through_a_part():
+    record = RECORDS[-1]
+    record["n"] += 1
+
+
+def appends_to_a_part():
+    RECORDS[-1].get("seen").append(1)
+
+
+def incremented(by, values):
+    values[-1] += by
+    return values[-1]
+
+
+def uses_the_result_of_a_helper():
+    return incremented(1, LONG)
+
+
+def long():
+    return LONG
+
+
+def writes_to_a_result():
+    long()[-1] += 1
+
+
+def calls_a_method_of_a_part():
+    return MODELS[0].nudge()
+
+
+def replaces_it():
+    global SCORES
+    SCORES = SCORES + (np.arange(len(SCORES)) == 1)
+
+
+def lets_a_library_write():
+    return np.add(SCORES, 1, SCORES)
+
+
+def writes_to_a_copy():
+    rows = WIDE[WIDE["n"] > 5].reset_index()
+    rows["n"] = 0
+    record = RECORDS[0]
+    record = dict(record)
+    record["n"] = -1
+
+
 def writes_the_same():
     SCORES[0] = SCORES[0]
     WIDE.info(buf=io.StringIO())
@@ -310,8 +379,18 @@ def square(number):
     return SQUARES[number]
 
 
+def validate(values):
+    assert values[0]
+
+
 def only_reads():
     print(SCORES[0], LONG[-1])
+    logging.debug("%s rows", WIDE.shape)
+    validate(LONG)
+    found = []
+    for record in RECORDS[:3]:
+        found.append(record)
+        json.dump(record, io.StringIO())
     return SCORES.sum() + WIDE["n"].max() + square(-1)
 
 
@@ -321,6 +400,11 @@ def only_reads():
         *((each, "SCORES") for each in (assigns_a_cell, adds_in_place, calls_for_the_effect, writes_an_output)),
         (passes_it_on, "LONG"),
         (renames_a_row, "WIDE"),
+        *((each, "RECORDS") for each in (writes_in_a_loop, writes_through_a_part, appends_to_a_part)),
+        *((each, "LONG") for each in (uses_the_result_of_a_helper, writes_to_a_result)),
+        *((each, "SCORES") for each in (replaces_it, lets_a_library_write)),
+        (calls_a_method_of_a_part, "MODELS"),
+        (writes_to_a_copy, ""),
         (writes_the_same, ""),
     ],
 )
@@ -328,6 +412,24 @@ def test_a_write_anywhere_in_a_large_variable_is_a_change(trace, name):
     snapshot = Snapshot(trace, (), {})
     trace()
     assert snapshot.changes().variable == name
+
+
+@pytest.mark.parametrize(
+    ("trace", "name"),
+    [(assigns_a_cell, "SCORES"), (passes_it_on, "LONG"), (writes_in_a_loop, "RECORDS"), (writes_to_a_copy, "")],
+)
+def test_a_write_beyond_the_compared_bytes_is_a_change(trace, name, monkeypatch):
+    monkeypatch.setattr(mutations, "ASSIGNED_BYTES", 70_000)
+    snapshot = Snapshot(trace, (), {})
+    trace()
+    assert snapshot.changes().variable == name
+
+
+def test_an_argument_is_compared_whole():
+    snapshot = Snapshot(lambda data: None, (data := np.zeros(2**26 + 1000, "uint8"),), {})
+    assert snapshot.changes().argument == ""
+    data[-1] = 1
+    assert snapshot.changes().argument == "data"
 
 
 def test_a_large_variable_is_not_read_whole_for_a_trace_that_only_reads_it_or_fills_a_memo(monkeypatch):

@@ -18,16 +18,20 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from ..runtime.fills import CONTAINERS, Scope, Variable, changes_result, is_lazy, is_memo, is_own, may_overwrite
+from ..runtime.fills import CONTAINERS, Scope, Variable, Write, changes_result, is_lazy, is_memo, is_own, write_to
 
-ARGUMENT_BYTES, VARIABLE_BYTES = 2**26, 2**16
-"""How much of a value's pickle is compared. The SDK serializes the arguments of each call anyway. A variable that the
-trace may overwrite is compared as an argument is."""
+VARIABLE_BYTES = 2**16
+"""How much of a variable's pickle is compared, unless the trace may write to it. An argument is compared whole, because
+the SDK serializes it for each call anyway."""
+ASSIGNED_BYTES = 2**26
+"""A larger variable counts as changed if the trace assigns to its items, so that each call need not read it."""
+_WHOLE = sys.maxsize
 MAX_FUNCTIONS, MAX_VARIABLES = 50, 100
 MAX_ATTRIBUTES, MAX_DEPTH = 100, 3
 """Of the project's objects in one value, whose attributes are compared one by one."""
 MAX_CELLS = 2**12
-"""Of an array or data frame in a variable. A larger one is compared by its shape."""
+"""Of an array or data frame in a variable. A larger one is compared by its shape, and an array by a sample too."""
+SAMPLED_CELLS = 64
 _SCALARS = (types.NoneType, bool, int, float, str, bytes)
 _ARRAYS = ("numpy", "pandas")
 _DATA = (*_ARRAYS, "array", "collections", "datetime", "decimal", "fractions", "pathlib", "types", "uuid")
@@ -90,22 +94,33 @@ class Changes(NamedTuple):
 class _Part:
     """The state of a variable, an argument, or one attribute of the project's objects in them."""
 
-    def __init__(self, variable: Variable, value: Any, holder: Any, users: _Users, *, is_argument: bool) -> None:
+    def __init__(
+        self, variable: Variable, value: Any, holder: Any, users: _Users, *, is_argument: bool, is_leaf: bool
+    ) -> None:
+        """Unless it `is_leaf`, its attributes are parts of their own."""
         self.variable, self.value, self.holder = variable, value, holder
         self._is_argument = is_argument
-        self.fingerprint = type(value) if _attributes(value) is not None else self._fingerprint(value)
-        is_partial = isinstance(self.fingerprint, _Digest) and self.fingerprint.is_partial
-        if is_partial and not is_argument and self._is_written(users):
-            self._is_argument = True
+        self._limit = _WHOLE if is_argument else VARIABLE_BYTES
+        self.fingerprint = self._fingerprint(value) if is_leaf else type(value)
+        if self._is_partial and (write := self._write(users)) is not Write.NONE:
+            self._limit = ASSIGNED_BYTES if write is Write.ASSIGNED else _WHOLE
             self.fingerprint = self._fingerprint(value)
         self.size = len(value) if type(value) in CONTAINERS else None
         items = itertools.islice(value.items(), MAX_CELLS) if type(value) is dict else ()
         self._unset = [key for key, each in items if each is None]
 
+    @property
+    def _is_partial(self) -> bool:
+        return isinstance(self.fingerprint, _Digest) and self.fingerprint.is_partial
+
     def equals(self, old: _Part) -> bool:
         """The fingerprint of a library's object has only some of its state, so another object is a change."""
         is_comparable = _is_data(self.value) or _attributes(self.value) is not None
-        return self.fingerprint == old.fingerprint and (is_comparable or self.value is old.value)
+        if self.fingerprint != old.fingerprint or not (is_comparable or self.value is old.value):
+            return False
+        if self._is_partial and self.value is not old.value:
+            return bool(self._fingerprint(self.value, _WHOLE) == self._fingerprint(old.value, _WHOLE))
+        return not (self._is_partial and self._limit == ASSIGNED_BYTES)
 
     def added_since(self, old: _Part) -> list[Any]:
         """The new values of a dict; empty if it has changed in another way too."""
@@ -117,16 +132,19 @@ class _Part:
             return []
         return [each for _, each in items[old.size :]] + [self.value[key] for key in old._unset]
 
-    def _is_written(self, users: _Users) -> bool:
-        """Only then is a large value worth reading whole. A memo only grows, and a mapped file outlives the process."""
-        name = self.variable.name
-        if not _is_data(self.value) or type(self.value).__name__ == "memmap":
-            return False
-        is_written = any(name in _names_in(code) + code.co_freevars and may_overwrite(code, name) for code in users)
-        return is_written and not (type(self.value) is dict and is_memo(self.variable, []))
+    def _write(self, users: _Users) -> Write:
+        """Only for one is a large value worth reading. A memo only grows, and a mapped file outlives the process."""
+        value = self.value
+        if type(value).__name__ == "memmap":
+            return Write.NONE
+        write = write_to(self.variable, tuple(users), has_length=isinstance(value, CONTAINERS))
+        if write is Write.NONE or type(value) is not dict:
+            return write
+        return Write.NONE if is_memo(self.variable, list(itertools.islice(value.values(), MAX_CACHED))) else write
 
-    def _fingerprint(self, value: Any) -> Any:
-        return _fingerprint(value, is_argument=self._is_argument)
+    def _fingerprint(self, value: Any, limit: int = 0) -> Any:
+        limit = limit or self._limit
+        return _fingerprint(value, limit, is_argument=self._is_argument or (limit > VARIABLE_BYTES and _is_data(value)))
 
 
 class _Watched:
@@ -167,12 +185,14 @@ class _Watched:
         parts, seen = {}, set()
         pending = [(self.variable.name, self.variable, self._read(), None)]
         for path, variable, value, holder in pending:
-            parts[path] = part = _Part(variable, value, holder, self._users, is_argument=self._is_argument)
-            if (attributes := _attributes(value)) is None or id(value) in seen:
+            attributes = _attributes(value)
+            is_deep = path.count(".") >= MAX_DEPTH or len(pending) + len(attributes or ()) > MAX_ATTRIBUTES
+            is_leaf = attributes is None or (is_deep and id(value) not in seen)
+            parts[path] = _Part(variable, value, holder, self._users, is_argument=self._is_argument, is_leaf=is_leaf)
+            if attributes is None or id(value) in seen:
                 continue
             seen.add(id(value))
-            if path.count(".") >= MAX_DEPTH or len(pending) + len(attributes) > MAX_ATTRIBUTES:
-                part.fingerprint = _fingerprint(value, is_argument=self._is_argument)
+            if is_leaf:
                 continue
             for name, each in attributes.items():
                 pending.append((f"{path}.{name}", _attribute(name, type(value), variable.code), each, value))
@@ -212,7 +232,7 @@ class Snapshot:
                 results = _cached_results(getter)
                 self._caches.append((name, getter, results))
                 kept = functools.partial(_identity, results[:MAX_CACHED])
-                self._variables.append(_Watched(Variable(f"{name}()", Scope.CAPTURED, None), kept, []))
+                self._variables.append(_Watched(Variable(f"{name}()", Scope.CAPTURED, None), kept, users))
 
     def reaches(self, function: Any) -> bool:
         """Whether the trace's code mentions that function, directly or through the project's other functions."""
@@ -474,6 +494,7 @@ class _Pickler(pickle.Pickler):
     """Writes what counts as the state of a value. Its output is only compared, and cannot be loaded."""
 
     is_argument = False
+    skips_arrays = False
     is_partial = False
     """It has left out the content of a large array."""
 
@@ -494,15 +515,22 @@ class _Pickler(pickle.Pickler):
             return tuple, (), (state_of(value),)
         if package == "builtins" and hasattr(kind, "__length_hint__"):  # An iterator
             return tuple, (value.__length_hint__(),)
-        if package in _ARRAYS and not self.is_argument and getattr(value, "size", 0) > MAX_CELLS:
+        if package in _ARRAYS and self.skips_arrays and getattr(value, "size", 0) > MAX_CELLS:
             self.is_partial = True
-            return tuple, (value.shape,)
+            return tuple, (value.shape, _sample(value))
         if is_own(kind.__module__) and attributes and not isinstance(value, (dict, list, set)):
             state = {name: each for name, each in attributes.items() if not _is_cached(kind, name)}
             return tuple, (), (state, getattr(value, "__pydantic_private__", None))
         if (self.is_argument and _can_reduce(value)) or package in _DATA or is_own(kind.__module__):
             return NotImplemented
         return tuple, (kind.__name__,), _public_state(value, package)
+
+
+def _sample(array: Any) -> int:
+    """A checksum of some numbers in a NumPy array. It shows a change to all of them, whoever makes it."""
+    if type(array).__name__ != "ndarray" or array.dtype.kind not in "biufc":
+        return 0
+    return zlib.crc32(array.flat[:: array.size // SAMPLED_CELLS | 1].tobytes())
 
 
 def _public_state(value: Any, package: str) -> list[Any]:
@@ -549,17 +577,17 @@ def _can_reduce(value: Any) -> bool:
     return False
 
 
-def _fingerprint(value: Any, *, is_argument: bool = False) -> Any:
+def _fingerprint(value: Any, limit: int, *, is_argument: bool) -> Any:
     if type(value) is contextvars.ContextVar:
         value = value.get(None)
     if type(value) in _SCALARS:
         return [value]  # In a list, a NaN equals itself.
     if value is os.environ:
         return dict(value)
-    checksum = _Checksum(limit := ARGUMENT_BYTES if is_argument else VARIABLE_BYTES)
+    checksum = _Checksum(limit)
     pickler = _Pickler(checksum, protocol=5)
-    pickler.is_argument = is_argument
+    pickler.is_argument, pickler.skips_arrays = is_argument, limit == VARIABLE_BYTES
     with contextlib.suppress(Exception):  # Pickling runs the code of its classes.
         pickler.dump(_as_table(value, limit))
-    length = len(value) if issubclass(type(value), (list, dict, set)) else 0
+    length = len(value) if issubclass(type(value), CONTAINERS) else 0
     return _Digest(checksum.value, length, pickler.is_partial or not checksum.left)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import collections
+import dis
 import enum
 import functools
 import inspect
@@ -28,6 +29,20 @@ _MUTATING = frozenset(
     | {"sort", "update"}
 )
 _GROWING = ("add", "append", "extend", "insert")
+_IN_PLACE = _MUTATING | {"extendleft", "fill", "partition", "popitem", "put", "resize", "reverse", "rotate"}
+"""Methods that change their object. So do PyTorch's whose names end with an underscore."""
+_CHANGING = frozenset({"copyto", "delattr", "heappop", "heappush", "heapreplace", "insort", "setattr", "shuffle"})
+"""Functions that change their first argument."""
+_READING = frozenset(
+    {*_GROWING, "debug", "dump", "error", "exception", "info", "log", "print", "update", "warning", "write"}
+)
+"""Calls that are made for their effect, and only read their arguments."""
+_VIEWING = frozenset(
+    {"asarray", "enumerate", "get", "getattr", "items", "iter", "list", "max", "min", "next", "ravel", "reshape"}
+    | {"reversed", "sorted", "to_numpy", "values", "view", "zip"}
+)
+"""Functions and methods whose result shares its content with their argument or object."""
+_DESCRIBING = frozenset({"dtype", "nbytes", "ndim", "shape", "size"})
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 _IDENTITY = (ast.Is, ast.IsNot)
 _MEMBERSHIP = (ast.In, ast.NotIn)
@@ -37,6 +52,15 @@ class Scope(enum.Enum):
     GLOBAL = enum.auto()
     CAPTURED = enum.auto()
     ATTRIBUTE = enum.auto()
+
+
+class Write(enum.Enum):
+    """What the source says about changes to a value in place."""
+
+    NONE = enum.auto()
+    POSSIBLE = enum.auto()
+    ASSIGNED = enum.auto()
+    """It assigns to the variable's items under the variable's own name."""
 
 
 class Variable(NamedTuple):
@@ -82,10 +106,31 @@ def changes_result(users: Iterable[types.CodeType], getter: str, value: Any) -> 
 
 
 @functools.lru_cache(maxsize=1024)
-def may_overwrite(code: types.CodeType, name: str) -> bool:
-    """Whether the function may change the value of that name in place, other than by making it longer."""
-    function = _definition(code)
-    return function is not None and any(map(_overwrites, _results(function, name)))
+def write_to(variable: Variable, users: tuple[types.CodeType, ...], *, has_length: bool) -> Write:
+    """Whether these functions change its value. With `has_length`, it does not count that they make it longer."""
+    name, is_attribute = variable.name.removesuffix("()"), variable.scope is Scope.ATTRIBUTE
+    uses: list[ast.AST] = []
+    for code in users:
+        if (function := _definition(code)) is None:  # As from a notebook.
+            is_stored = any(each.opname in ("STORE_SUBSCR", "STORE_SLICE") for each in dis.get_instructions(code))
+            if is_stored and name in code.co_names + code.co_freevars:
+                return Write.POSSIBLE
+            continue
+        is_local = is_attribute or name in code.co_varnames + code.co_cellvars
+        uses += [node for node in _uses(function, name) if not (is_local and isinstance(node, ast.Name))]
+    own = [node for node in uses if isinstance(node, ast.Name) or _name_of(getattr(node, "value", node)) == "self"]
+    if any(map(_is_assigned_into, own)):
+        return Write.ASSIGNED
+    functions = [function for code in users if (function := _definition(code))]
+    reached = dict.fromkeys(uses, _Share.WHOLE)
+    for node in (pending := list(reached)):
+        if _may_write(node, reached[node], has_length=has_length):
+            return Write.POSSIBLE
+        for other, share in _stand_ins(node, reached[node], functions):
+            if other not in reached:
+                reached[other] = share
+                pending.append(other)
+    return Write.NONE
 
 
 # -- the rule ----------------------------------------------------------------------------------------------------------
@@ -227,16 +272,106 @@ def _mutates(node: ast.AST, value: Any, depth: int = MAX_METHOD_DEPTH) -> bool:
     return any(_mutates(each, value, depth - 1) for each in nodes)
 
 
-def _overwrites(node: ast.AST) -> bool:
-    """Whether it or a part of it is assigned to, or is given to a call that is made for its effect."""
+# -- writes ------------------------------------------------------------------------------------------------------------
+
+
+class _Share(enum.Enum):
+    """What an expression stands for. The further it is from a variable, the clearer a write must be."""
+
+    WHOLE = enum.auto()
+    PART = enum.auto()
+    NAMED_PART = enum.auto()
+
+
+def _is_assigned_into(node: ast.AST) -> bool:
     parent = _parent(node)
     if isinstance(parent, (ast.Attribute, ast.Subscript)) and parent.value is node:
-        return _name_of(parent) not in _GROWING and (not isinstance(parent.ctx, ast.Load) or _overwrites(parent))
+        return not isinstance(parent.ctx, ast.Load) or _is_assigned_into(parent)
     if isinstance(parent, ast.keyword):
-        return parent.arg == "out" or _is_statement(_parent(parent))
-    if isinstance(parent, ast.Call):
-        return _is_statement(parent) and _name_of(parent.func) != "print"
+        return parent.arg == "out"
     return isinstance(parent, ast.AugAssign) and parent.target is node
+
+
+def _may_write(node: ast.AST, share: _Share, *, has_length: bool) -> bool:
+    """A library's call that is made for its effect may be a write. The project's own functions are followed."""
+    if _is_assigned_into(node):
+        return True
+    if call := _method_call(node):
+        name = _name_of(call.func)
+        if name in _GROWING and share is _Share.WHOLE and has_length:
+            return False
+        is_in_place = name in _IN_PLACE or name.endswith("_") or any(each.arg == "inplace" for each in call.keywords)
+        return is_in_place or (share is not _Share.NAMED_PART and _is_statement(call) and name not in _READING)
+    if (call := _call_with(node)) is None or (name := _name_of(call.func)) in _READING:
+        return False
+    is_first = call.args[:1] == [node]
+    is_target = share is _Share.WHOLE or (share is _Share.PART and is_first)
+    return (is_first and name in _CHANGING) or (is_target and _is_statement(call) and not _definitions_of(name))
+
+
+def _stand_ins(node: ast.AST, share: _Share, functions: list[Any]) -> Iterator[tuple[ast.AST, _Share]]:
+    """The expressions that share content with the node. A result is followed only into `functions`."""
+    parent, function = _parent(node), _function_of(node)
+    part = _Share.PART if share is _Share.WHOLE else share
+    named = _Share.WHOLE if share is _Share.WHOLE else _Share.NAMED_PART
+    if call := _method_call(node) or _call_with(node):
+        if _name_of(call.func) in _VIEWING:
+            yield call, part
+        for callee in _definitions_of(_name_of(call.func)):
+            yield from ((each, named) for each in _mentions(callee, _parameter_for(node, call, callee)))
+    elif isinstance(parent, (ast.Attribute, ast.Subscript)):
+        if parent.value is node and _name_of(parent) not in _DESCRIBING:
+            yield parent, part
+    elif isinstance(parent, (ast.Await, ast.BoolOp, ast.IfExp, ast.Tuple)):
+        yield parent, share if isinstance(parent, ast.Await) else _Share.NAMED_PART
+    elif isinstance(parent, ast.Return):
+        yield from ((each, named) for caller in functions for each in _uses(caller, function.name))
+    elif isinstance(parent, (ast.For, ast.AsyncFor, ast.comprehension)) and parent.iter is node:
+        yield from ((each, _Share.NAMED_PART) for each in _mentions(function, _bound(parent.target)))
+    elif isinstance(parent, (ast.Assign, ast.AnnAssign, ast.NamedExpr)) and parent.value is node:
+        for target in parent.targets if isinstance(parent, ast.Assign) else [parent.target]:
+            is_alias = isinstance(target, ast.Name)
+            yield from (
+                (each, named if is_alias else _Share.NAMED_PART) for each in _mentions(function, _bound(target))
+            )
+
+
+def _method_call(node: ast.AST) -> ast.Call | None:
+    method = _parent(node)
+    call = _parent(method) if isinstance(method, ast.Attribute) else None
+    return call if isinstance(call, ast.Call) and call.func is method else None
+
+
+def _call_with(node: ast.AST) -> ast.Call | None:
+    """That of which it is an argument."""
+    call = _parent(_parent(node)) if isinstance(_parent(node), ast.keyword) else _parent(node)
+    return call if isinstance(call, ast.Call) and call.func is not node else None
+
+
+def _parameter_for(node: ast.AST, call: ast.Call, callee: Any) -> list[str]:
+    """Its name, if the callee has one. The node is an argument of the call, or its object."""
+    if isinstance(keyword := _parent(node), ast.keyword):
+        return [keyword.arg] if keyword.arg else []
+    names = [each.arg for each in (*callee.args.posonlyargs, *callee.args.args)]
+    is_method = names[:1] in (["self"], ["cls"])
+    if node not in call.args:
+        return names[:is_method]
+    return names[is_method + call.args.index(node) :][:1]
+
+
+def _bound(target: ast.AST) -> list[str]:
+    return [each.id for each in ast.walk(target) if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store)]
+
+
+def _mentions(function: ast.AST, names: list[str]) -> list[ast.AST]:
+    return [each for each in ast.walk(function) if isinstance(each, ast.Name) and each.id in names]
+
+
+@functools.lru_cache(maxsize=1024)
+def _definitions_of(name: str) -> list[Any]:
+    """The project's functions and methods of that name."""
+    nodes = (node for file in _files_that_mention(f"def {name}(", None) for node in ast.walk(_tree(file)))
+    return [node for node in nodes if isinstance(node, _FUNCTIONS) and getattr(node, "name", "") == name]
 
 
 # -- expressions -------------------------------------------------------------------------------------------------------
@@ -317,13 +452,18 @@ def _with_aliases(function: ast.AST, nodes: list[ast.AST]) -> list[ast.AST]:
 
 def _results(function: ast.AST, getter: str) -> list[ast.AST]:
     """The expressions in the function that stand for what the function or property of that name returns."""
+    return _with_aliases(function, _uses(function, getter))
+
+
+def _uses(function: ast.AST, name: str) -> list[ast.AST]:
+    """The expressions with that name, or their results where they are called."""
     results = []
     for node in ast.walk(function):
-        if _name_of(node) == getter:
+        if _name_of(node) == name:
             while isinstance(above := _parent(node), ast.Await) or getattr(above, "func", None) is node:
                 node = above
             results.append(node)
-    return _with_aliases(function, results)
+    return results
 
 
 # -- the source --------------------------------------------------------------------------------------------------------
