@@ -4,6 +4,8 @@ import os
 import pickle
 import random
 import shutil
+import subprocess
+import sys
 import time
 import types
 
@@ -11,7 +13,7 @@ import flyte.errors
 import flyte.storage
 import pytest
 
-from wingbeat.sdk.replay import traces
+from wingbeat.sdk.replay import local_files, traces
 from wingbeat.sdk.replay.comparison import Comparison, Pickled, describe, view_digest
 from wingbeat.sdk.replay.history import Folders, History, Record
 from wingbeat.sdk.replay.journal import Journal
@@ -213,3 +215,39 @@ def test_what_a_trace_writes_in_a_large_tree_is_noticed_beyond_the_watched_files
     for name in names:
         (tmp_path / f"{name}2").write_text("1")
     assert [sorted(each) for each in files.end("writes")] == [[f"{name}2" for name in names], names]
+
+
+@pytest.mark.parametrize("notified", [True, False])
+def test_what_native_code_writes_in_a_large_tree_is_noticed(tmp_path, monkeypatch, notified, starts_processes):
+    if not notified:
+        monkeypatch.setattr(sys, "platform", "darwin")
+    names = sorted(f"{number}/rows" for number in range(600))
+    for name in names:
+        (tmp_path / name).parent.mkdir()
+        (tmp_path / name).write_text("1")
+    files = LocalFiles(Folders(str(tmp_path)), "/storage")
+
+    def left_by_shell(script):
+        files.begin("trace", ())
+        subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
+        return files.end("trace")
+
+    assert left_by_shell("cat */rows > scratch; rm scratch") == ([], [])
+    assert left_by_shell("for each in */rows; do echo >> $each; done") == ([], names)
+    assert left_by_shell("mkdir -p 599/a/b; echo > 599/a/b/c") == (["599/a/b/c"], [])
+    assert left_by_shell("echo >> 599/a/b/c") == ([], ["599/a/b/c"])
+    assert left_by_shell("mv 7 .old; mkdir 7; echo other > 7/rows") == ([], ["7/rows"])
+    assert left_by_shell("echo >> 7/rows") == ([], ["7/rows"])
+    flood = "n=0; while [ $n -lt 9000 ]; do echo >> 1/rows; echo >> 2/rows; n=$((n + 1)); done; echo >> 3/rows"
+    assert left_by_shell(flood) == ([], ["1/rows", "2/rows", "3/rows"])
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
+def test_a_trace_that_only_reads_does_not_pay_for_a_large_tree(tmp_path, monkeypatch):
+    for number in range(1000):
+        (tmp_path / str(number)).write_text("1")
+    files = LocalFiles(Folders(str(tmp_path)), "/storage")
+    files.begin("first", ())
+    monkeypatch.setattr(local_files, "_version", lambda path: pytest.fail(f"it has looked at {path}"))
+    (tmp_path / "1").read_text()
+    assert files.end("first") == ([], [])

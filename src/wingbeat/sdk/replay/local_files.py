@@ -18,16 +18,17 @@ from pathlib import Path
 from typing import Any
 
 from .history import Folders
+from .inotify import Inotify
 
-MAX_FOLDERS, MAX_ENTRIES = 200, 5000
-"""Of the working or temporary folder, and of each folder in it. Beyond them, only Python's own writes are noticed."""
-MAX_WATCHED = 100
-"""Files whose changes are noticed too, whoever makes them."""
+MAX_POLLED = 300
+"""Files and folders in the working or temporary folder. With more, the kernel is asked which of them to look at."""
 MAX_VALUES = 200
 """Of the parts of a result that are searched for paths."""
 CLOCK_TICK = 0.05
 """A folder that has changed this recently may change again without getting a new time."""
 _IGNORED = ("__pycache__", "site-packages", "node_modules")
+_INSTALLED = ("/usr", sys.prefix, sys.base_prefix)
+"""Most of an image's files, which would take seconds to list."""
 _UNWATCHED = (".log", ".py")
 """Logs, which a trace adds to whenever it logs, and the task's source."""
 _OF_LIBRARIES = (
@@ -55,16 +56,20 @@ def folders_of(cwd: str) -> Folders:
 
 
 class WorkingFolder:
-    """Finds changes with one `stat` for each folder and watched file. Hidden folders, mostly caches, do not count."""
+    """Finds changes with one `stat` for each folder and file, or in a large tree for each that inotify reports. Hidden
+    folders, mostly caches, do not count."""
 
     def __init__(self, root: Path, others: tuple[str, ...] = ()) -> None:
         """It leaves out the folders that contain one of `others`."""
         self._root, self._others = str(root), others
         self._folders: dict[str, tuple[int, set[str]]] = {}
-        self._watched: dict[str, tuple[int, int] | None] = {}
-        self.is_partial = False
-        """It has reached a limit, so `changes` may miss some."""
-        self._watch(self._scan(self._root))
+        self._watched: dict[str, int] = {}
+        """A hash of each file's version, which takes less memory."""
+        self._inotify: Inotify | None = None
+        self._may_use_inotify = True
+        files = self._scan(self._root)
+        self._subscribe_if_large(len(files))
+        self._watch(files)
 
     @property
     def entries(self) -> set[str]:
@@ -73,46 +78,58 @@ class WorkingFolder:
 
     def changes(self) -> tuple[list[str], list[str]]:
         """The new files and the changed ones since the last call, as relative paths."""
+        files, folders = self._suspects()
         new: list[str] = []
-        for folder, (modified, _) in list(self._folders.items()):
+        for folder in folders:
             if (version := _version(folder)) is None:
                 del self._folders[folder]
-            elif version[0] != modified:
+            elif version[0] != self._folders[folder][0]:
                 new += self._scan(folder)
-        before = self._watched
-        self._watched = {path: version for path in before if (version := _version(path))}
-        changed = [path for path, version in self._watched.items() if version != before[path]]
+        changed = []
+        for path in files:
+            if (version := _version(path)) is None:
+                del self._watched[path]
+            elif hash(version) != self._watched[path]:
+                self._watched[path] = hash(version)
+                changed.append(path)
         self._watch(new)
         return self._relative(new), self._relative(changed)
 
-    def misses(self, path: str) -> bool:
-        """Whether a change of that file counts, but may not be among the `changes`."""
-        if not (self.is_partial and path.startswith(f"{self._root.rstrip('/')}/")) or path in self._watched:
-            return False
-        *folders, name = names = Path(path).relative_to(self._root).parts
-        if name.endswith(_UNWATCHED) or any(map(_is_ignored, names)):
-            return False
-        below = itertools.accumulate(folders, os.path.join, initial=self._root)
-        with contextlib.suppress(OSError):
-            device = Path(next(below)).stat().st_dev
-            return all(self._is_own(each, device) and not Path(each).is_symlink() for each in below)
-        return False
+    def _suspects(self) -> tuple[list[str], list[str]]:
+        """The known files and folders that may have changed."""
+        if self._inotify and (events := self._inotify.drain()):
+            paths, folders = events
+            if not any(path in self._folders for path in paths):  # Its content would have gone with it.
+                return [x for x in paths if x in self._watched], [x for x in folders if x in self._folders]
+        self._subscribe_if_large(len(self._watched))
+        return list(self._watched), list(self._folders)
+
+    def _subscribe_if_large(self, files: int) -> None:
+        if self._may_use_inotify and not self._inotify and files + len(self._folders) > MAX_POLLED:
+            try:
+                self._inotify = Inotify()
+            except OSError:
+                self._may_use_inotify = False
+        for folder in self._folders if self._inotify else ():
+            self._subscribe(folder)
+
+    def _subscribe(self, folder: str) -> None:
+        if self._inotify and not self._inotify.watch(folder) and os.access(folder, os.R_OK):
+            self._inotify, self._may_use_inotify = None, False  # The user's limit is reached.
 
     def _relative(self, paths: list[str]) -> list[str]:
         return sorted(os.path.relpath(path, self._root) for path in paths)
 
     def _watch(self, paths: list[str]) -> None:
-        wanted = (path for path in paths if not path.endswith(_UNWATCHED))
-        self._watched |= {path: _version(path) for path in itertools.islice(wanted, MAX_WATCHED - len(self._watched))}
-        self.is_partial |= next(wanted, None) is not None
+        self._watched |= {path: hash(_version(path)) for path in paths if not path.endswith(_UNWATCHED)}
 
     def _scan(self, top: str) -> list[str]:
         found, pending = [], [top]
         for folder in pending:
+            self._subscribe(folder)
             with contextlib.suppress(OSError), os.scandir(folder) as listing:
                 status, known = Path(folder).stat(), self._folders.get(folder, (0, set()))[1]
-                entries = list(itertools.islice(listing, MAX_ENTRIES))
-                self.is_partial |= len(entries) == MAX_ENTRIES
+                entries = list(listing)
                 recent = time.time() - status.st_mtime < CLOCK_TICK
                 self._folders[folder] = 0 if recent else status.st_mtime_ns, {entry.name for entry in entries}
                 for entry in entries:
@@ -120,14 +137,14 @@ class WorkingFolder:
                         continue
                     if not entry.is_dir(follow_symlinks=False):
                         found.append(entry.path)
-                    elif len(self._folders) + len(pending) >= MAX_FOLDERS:
-                        self.is_partial = True
                     elif self._is_own(entry.path, status.st_dev):
                         pending.append(entry.path)
         return found
 
     def _is_own(self, folder: str, device: int) -> bool:
         """In a container, the working folder can be the root."""
+        if folder in _INSTALLED:
+            return False
         has_other = any(f"{each}/".startswith(f"{folder}/") for each in self._others)
         return not has_other and not Path(folder).name.startswith(".") and Path(folder).stat().st_dev == device
 
@@ -148,8 +165,6 @@ class _Writes:
     """The absolute paths that it has opened for writing, and whether it began by emptying them."""
     foreign: set[str] = dataclasses.field(default_factory=set)
     """Those that other code has opened for writing."""
-    before: dict[str, tuple[int, int] | None] = dataclasses.field(default_factory=dict)
-    """In a large tree, the versions that those of `own` had."""
 
 
 _watchers: weakref.WeakSet[LocalFiles] = weakref.WeakSet()
@@ -213,8 +228,6 @@ class LocalFiles:
         for trace, writes in running:
             if writer in (trace, None):
                 writes.own.setdefault(path, empties)
-                if path not in writes.before and self._is_partial():
-                    writes.before[path] = _version(path)
             else:
                 writes.foreign.add(path)
 
@@ -222,7 +235,7 @@ class LocalFiles:
         local = tuple(f"{each}/" for each in (self._folders.tmp, self._folders.downloads) if each)
         with self._lock:
             self._collect()
-            if self._running or self._is_partial():
+            if self._running:
                 watch_opens()
             if self._temporary is not None and not self._running:
                 self._of_task = self._temporary.entries
@@ -233,9 +246,9 @@ class LocalFiles:
         with self._lock:
             self._collect()
             writes = self._running.pop(trace, _Writes({}))
-            self._add_unwatched(writes)
         new = [path for path in writes.new if self._is_left(path, writes)]
-        changed = [path for path in writes.changed if path not in writes.new and self._is_left(path, writes)]
+        created = set(writes.new)
+        changed = [path for path in writes.changed if path not in created and self._is_left(path, writes)]
         if stored:  # The next trace may use the same name.
             watch_opens()
         changed = [path for path in changed if not self._is_exported(path, writes, stored)]
@@ -251,22 +264,6 @@ class LocalFiles:
         for writes in self._running.values() if new or changed else ():
             writes.new += new
             writes.changed += changed
-
-    def _is_partial(self) -> bool:
-        return self._working.is_partial or (self._temporary is not None and self._temporary.is_partial)
-
-    def _add_unwatched(self, writes: _Writes) -> None:
-        """Those that Python has seen the trace write, beyond the limits of the two folders."""
-        known = {*writes.new, *writes.changed}
-        for path, before in list(writes.before.items()):
-            if self._working.misses(path):
-                name = os.path.relpath(path, self._folders.cwd)
-            elif self._temporary is not None and self._temporary.misses(path):
-                name = TEMPORARY + os.path.relpath(path, self._folders.tmp)
-            else:
-                continue
-            if name not in known and _version(path) != before and Path(path).is_file():
-                (writes.new if before is None else writes.changed).append(name)
 
     def _is_exported(self, path: str, writes: _Writes, stored: Set[str]) -> bool:
         """Whether the trace has written the file anew and stored it, so that only the name was used before."""
