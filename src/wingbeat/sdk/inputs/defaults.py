@@ -151,6 +151,8 @@ def _derives_anew(record: Record, others: dict[str, Any], default: Any, name: st
         first, second = (getattr(_build(record, others), name) for _ in range(2))
         if callable(declared.default_factory) or first == declared.default:
             return False
+        if first != copy.deepcopy(first):  # Such as a NaN, which differs from every value.
+            return False
         now, then = (re.sub(r"\d+", "0", str(each)) for each in (first, getattr(default, name)))
         return bool(first != second) or (isinstance(first, str | os.PathLike) and now == then)
     return False
