@@ -41,7 +41,7 @@ def test_every_listed_library_has_a_case():
     assert set(CASES) == FORK_SAFE
 
 
-async def attempts(folders, root, mode, count, names, top="", **fields):
+async def attempts(folders, root, mode, count, names, top="", untested=True, **fields):
     program = PROGRAM.format(
         top="\n".join([top, *(KNOWN[name][0] for name in names)]),
         per_attempt=sorted(PER_ATTEMPT),
@@ -49,7 +49,7 @@ async def attempts(folders, root, mode, count, names, top="", **fields):
         cases={name: KNOWN[name][1] for name in names},
     )
     bundle, results = pack(root, {"tiny_tasks.py": program}), []
-    async with folders.running(mode=mode, adapter=str(COPYING_SCRIPT), preload_untested=True) as machine:
+    async with folders.running(mode=mode, adapter=str(COPYING_SCRIPT), preload_untested=untested) as machine:
         for token in (f"{mode}{n}" for n in range(count)):
             await machine.launch(
                 msgspec.structs.replace(
@@ -82,6 +82,16 @@ if EVERY:
         _, note = await attempts(folders, tmp_path, "zygote", 2, ["duckdb"], top)
         assert note.startswith("preloaded duckdb")
         assert [path.name for path in folders.state.glob("zygote*/work/left.*")] == ["left.db"] * 2
+
+    async def test_usual_lines_between_imports_do_not_count_as_patches(folders, tmp_path):
+        top = (
+            "import requests, yaml, tqdm.auto, numpy as np\nnp.random.seed(0); SIZES = np.arange(3)\n"
+            "import matplotlib\nmatplotlib.use('Agg')\nimport logging; log = logging.getLogger('own')\n"
+            "import pandas, pyarrow, pydantic, flyte.report\nfrom flyte.io import DataFrame, File\n"
+            "class Row(pydantic.BaseModel): n: int\nEMPTY = pandas.DataFrame({'n': [1]})"
+        )
+        _, note = await attempts(folders, tmp_path, "zygote", 2, ["matplotlib", "sklearn"], top, untested=False)
+        assert "above the import" not in note and "sklearn" in note.partition(";")[0], note
 
     def test_every_option_is_read_and_a_change_is_noticed():
         changes = {

@@ -1,7 +1,7 @@
 """The global options of `decimal` and the tested libraries, which a later import may read or overwrite.
 
-Untested libraries need no entry: `Snapshot` watches all of their data. The tested ones are too large for that, and
-keep some options in native code.
+`Snapshot` watches the data of all libraries. These options may be in native code or local to a thread, and an import
+that overwrites one must be noticed too.
 """
 
 from __future__ import annotations
@@ -37,6 +37,11 @@ _READERS: dict[str, Callable[[Any], object]] = {
     "datasets.config": _constants,
     "huggingface_hub.constants": _constants,
 }
+
+
+def is_read_as_options(kind: type) -> bool:
+    """Whether `Snapshot` leaves its instances to a reader above, which knows the items that no import depends on."""
+    return kind.__name__ == "RcParams"
 
 
 def library_options() -> dict[str, str]:

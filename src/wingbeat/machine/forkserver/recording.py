@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import contextlib
 import itertools
 import os
@@ -62,6 +63,7 @@ class Recorder(LoadWatcher):
     def start(self, program: str) -> None:
         # Both the import statement and importlib call this for every module that is not loaded yet.
         self.patch(sys.modules["_frozen_importlib"], "_find_and_load", self._import)
+        self.patch(builtins, "__import__", self._import_statement)
         for name in libraries.FORK_SAFE & self._before:
             if is_lazy(sys.modules[name]):  # the SDK's stand-ins for pandas and pyarrow
                 self._before.remove(name)
@@ -69,13 +71,31 @@ class Recorder(LoadWatcher):
         super().start(program)
 
     @transparent
+    def _import_statement(
+        self,
+        original: Callable[..., Any],
+        name: str,
+        globals: Any = None,
+        locals: Any = None,
+        fromlist: Any = (),
+        level: int = 0,
+    ) -> Any:
+        if not level:
+            self._note_needed(name)
+        return original(name, globals, locals, fromlist, level)
+
+    def _note_needed(self, name: str) -> None:
+        if self._interference and threading.get_ident() in self._inside:
+            self._interference.needed.add(name.partition(".")[0])
+
+    @transparent
     def _lazy(self, original: Callable[..., Any], module: Any) -> Any:
         return self._import(transparent(lambda _: original(module)), object.__getattribute__(module, "__name__"))
 
     def starting(self) -> None:
+        self.patches.callback(watch_reads(self._variables_read.add))
         self._interference = Interference(self.patches)
         self.patches.callback(setattr, self, "_interference", None)  # Its snapshots keep objects alive.
-        self.patches.callback(watch_reads(self._variables_read.add))
         self.tracer.start()
 
     def _path(self, code: CodeType) -> str:
@@ -119,6 +139,7 @@ class Recorder(LoadWatcher):
     @transparent
     def _import(self, original: Callable[..., Any], name: str, *args: Any, **kwargs: Any) -> Any:
         package, thread = name.partition(".")[0], threading.get_ident()
+        self._note_needed(name)
         if thread in self._inside or (name in sys.modules and args):  # `_lazy` passes no arguments
             return original(name, *args, **kwargs)
         writes = self._inside.setdefault(thread, [])
@@ -146,11 +167,20 @@ class Recorder(LoadWatcher):
             module = original(name, *args, **kwargs)
         finally:
             self._importing, self._unsafe = outer, unsafe
+        if package != outer.partition(".")[0] and (library or package in sys.stdlib_module_names):
+            self._watch(package)
         if reason and (self.loading or package in libraries.NEVER):
             for dependency in self._skipped.keys() - known - libraries.FORK_SAFE:
                 del self._skipped[dependency]
             self._skipped[package] = reason
         return module
+
+    def _watch(self, package: str) -> None:
+        """The task may patch it above the import of a library that uses it."""
+        spec = (attributes(sys.modules.get(package)) or {}).get("__spec__")
+        if self._interference and not self._stopped and not getattr(spec, "_initializing", False):
+            with self._inspecting, self.tracer.paused():
+                self._interference.after_plain_import(package)
 
     def _is_library(self, name: str) -> bool:
         """Whether it is installed, and belongs to no package that the base zygote has imported."""
@@ -180,7 +210,7 @@ class Recorder(LoadWatcher):
             return "not tested, and imported in the task's body"
         if seen and not self._stopped and (tested or not seen.with_untested):
             with self._inspecting:
-                seen.before_import()
+                seen.before_import(by_sdk=self.stage is LoadStage.INPUTS)
             self._stopped = seen.with_any
         return self._stopped or (seen.with_untested if seen and not tested else "")
 
@@ -188,11 +218,8 @@ class Recorder(LoadWatcher):
         """Whether an import that has loaded the modules `new` becomes a step."""
         self._filters.update(map(filter_name, warnings.filters))
         if self._interference:
-            others = {name for name in new if not libraries.is_sdk(name)}
-            known = libraries.TESTED | sys.stdlib_module_names
-            untested = set() if package in known else {each for each in others if each.partition(".")[0] not in known}
             with self._inspecting:
-                self._interference.after_import(others - untested, untested)
+                self._interference.after_import({name for name in (package, *new) if not libraries.is_sdk(name)})
             self._stopped = self._interference.with_any
         if own := self._own({package, *new}):
             self._stopped = f"{min(own)} is the task's own module or an editable install"

@@ -13,11 +13,11 @@ import signal
 import socket
 import sys
 from collections.abc import Iterable, Iterator
-from types import FunctionType, ModuleType
+from types import FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
 from ..system import host
-from .options import library_options
+from .options import is_read_as_options, library_options
 
 _DEPTH = 3
 """Reaches, for example, a dictionary in a settings object in a module."""
@@ -25,6 +25,7 @@ _LARGEST = 2000
 """Containers with more items are tables, not settings."""
 RANDOM = ("the state of random", "the state of numpy.random")
 _GONE = object()
+_OPAQUE = (str, int, float, type(None), FunctionType, ModuleType)
 
 
 def attributes(thing: object) -> Any:
@@ -79,24 +80,37 @@ def descriptors() -> tuple[set[int], set[int]]:
 
 
 class Snapshot:
-    """Shallow copies of the globals of modules, and optionally of the containers, objects and classes in them."""
+    """Shallow copies of the globals and classes of modules, and optionally of the containers and objects in them."""
 
     def __init__(self) -> None:
         self._globals: dict[str, tuple[Any, Any]] = {}
         self._contents: dict[int, tuple[str, Any, Any]] = {}
 
+    def __contains__(self, module: str) -> bool:
+        return module in self._globals
+
     def add(self, modules: Iterable[str], *, deep: bool = False) -> None:
+        found: list[tuple[str, Any]] = []
         for name in modules:
             if type(live := attributes(sys.modules.get(name))) is dict:
                 self._globals[name] = (live, copy := live.copy())
-                for key, value in copy.items() if deep else ():
-                    if not str(key).startswith("__"):
-                        self._add(f"{name}.{key}", value, _DEPTH)
+                for key, value in copy.items():
+                    if (deep or issubclass(type(value), type)) and self._is_new(value) and str(key)[:2] != "__":
+                        found.append((f"{name}.{key}", value))
+        # Level by level, so that a value is entered as deeply as its shortest path allows.
+        for below in reversed(range(_DEPTH if deep else 1)):
+            copies = [(where, self._add(where, value)) for where, value in found if id(value) not in self._contents]
+            inner = ((where, copy.values()) for where, copy in copies if below and type(copy) is dict)
+            found = [(where, value) for where, values in inner for value in values if self._is_new(value)]
 
-    def _add(self, where: str, value: Any, depth: int) -> None:
+    def _is_new(self, value: Any) -> bool:
+        return not issubclass(type(value), _OPAQUE) and id(value) not in self._contents
+
+    def _add(self, where: str, value: Any) -> Any:
+        """Returns its copy, if it is watched from now on."""
         kind = type(value)
-        if not depth or id(value) in self._contents or issubclass(kind, (str, int, FunctionType, ModuleType)):
-            return
+        if id(value) in self._contents or is_read_as_options(kind):
+            return None
         if kind in (dict, list, set) or issubclass(kind, dict):
             live = value
         else:  # Only the package's own classes and their instances: others lead to the state of the whole process.
@@ -104,23 +118,38 @@ class Snapshot:
             live = attributes(value) if str(owner).partition(".")[0] in (where.partition(".")[0], "types") else None
         with contextlib.suppress(Exception):
             if live is not None and live is not sys.modules and len(live) <= _LARGEST:
-                copy = _copy(live)
-                self._contents[id(value)] = (where, live, copy)
-                for inner in copy.values() if type(copy) is dict else ():
-                    self._add(where, inner, depth - 1)
+                self._contents[id(value)] = (where, live, copy := _copy(live))
+                return copy
+        return None
 
     def changes(self) -> Iterator[tuple[str, bool]]:
         """What has changed since the last call, and whether that replaced code, such as a function or a stream."""
         for name, (live, copy) in self._globals.items():
             if _differs(live, copy):
-                self._globals[name] = (live, live.copy())
-                for key, old in copy.items():
-                    if (new := live.get(key, _GONE)) is not old and new is not _GONE:
-                        yield f"{name}.{key}", callable(old) or (name == "sys" and hasattr(old, "fileno"))
+                self._globals[name] = (live, now := live.copy())
+                # A lazy module keeps what it was asked for.
+                lazy = "__getattr__" in now or type(sys.modules.get(name)) is not ModuleType
+                for key, old, new in _changed_attributes(copy, now):
+                    if not (lazy and old is _GONE):
+                        is_code = callable(old) or (name == "sys" and hasattr(old, "fileno"))
+                        yield f"{name}.{key}", is_code and new is not _GONE
         for key, (where, live, copy) in self._contents.items():
             if _differs(live, copy):
-                self._contents[key] = (where, live, _copy(live))
-                yield where, False
+                self._contents[key] = (where, live, now := _copy(live))
+                if type(live) is MappingProxyType:  # of a class
+                    for attribute, old, _ in _changed_attributes(copy, now):
+                        yield f"{where}.{attribute}", callable(old) or hasattr(type(old), "__get__")
+                else:
+                    yield where, False
+
+
+def _changed_attributes(before: dict[Any, Any], now: dict[Any, Any]) -> Iterator[tuple[Any, Any, Any]]:
+    """With their old and new values. Not what Python adds by itself: submodules, and data such as `__slotnames__`."""
+    for key in {**before, **now}:
+        old, new = before.get(key, _GONE), now.get(key, _GONE)
+        automatic = issubclass(type(new), ModuleType) or (str(key).startswith("__") and not callable(new))
+        if new is not old and not (old is _GONE and automatic):
+            yield key, old, new
 
 
 def _copy(live: Any) -> Any:
