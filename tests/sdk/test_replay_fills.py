@@ -7,6 +7,7 @@ import uuid
 
 import pytest
 
+from wingbeat.sdk.replay.legacy_fills import possible_fills
 from wingbeat.sdk.replay.mutations import Snapshot
 from wingbeat.sdk.runtime import fills
 
@@ -341,7 +342,7 @@ LOSSES = {
 
 
 @pytest.fixture
-def changes_of(tmp_path, monkeypatch):
+def load(tmp_path, monkeypatch):
     """The project is the test's programs, and not the test suite's own modules."""
     is_own = fills.is_own
     monkeypatch.setattr(fills, "is_own", lambda module: module.startswith("program_") and is_own(module))
@@ -352,7 +353,15 @@ def changes_of(tmp_path, monkeypatch):
         spec = importlib.util.spec_from_file_location(name, file)
         monkeypatch.setitem(sys.modules, name, module := importlib.util.module_from_spec(spec))
         spec.loader.exec_module(module)
-        step = module.make() if hasattr(module, "make") else module.step
+        return module.make() if hasattr(module, "make") else module.step
+
+    return run
+
+
+@pytest.fixture
+def changes_of(load):
+    def run(source):
+        step = load(source)
         snapshot = Snapshot(step, ("a",), {})
         step("a")
         return snapshot.changes()
@@ -379,3 +388,69 @@ def test_another_modules_function_of_that_name_does_not_count(changes_of):
 @pytest.mark.parametrize("case", LOSSES)
 def test_any_other_new_value_is_lost(changes_of, case):
     assert changes_of(LOSSES[case]).variable
+
+
+# -- the notes of release 0.5 ------------------------------------------------------------------------------------------
+
+BESIDE_A_CLIENT = """
+import collections, itertools, logging, os, pathlib, random
+shared, count, ROWS, NAMES = None, 0, [], {{"a": [1]}}
+TALLY, NUMBERS, RANDOM, GROUPS = Tally(), itertools.count(), {{"a": random.Random(1)}}, collections.defaultdict(list)
+LOG, FILE = logging.getLogger(), pathlib.Path("log")
+def client():
+    global shared
+    if shared is None:
+        shared = Client()
+    return shared
+def rows():
+    return ROWS
+def more(key):
+    global count, ROWS
+    {}
+def step(key):
+    return client().get(key), more(key)
+"""
+READS = ("return NAMES[key], len(ROWS), count", "LOG.info(key)", "FILE.touch()", "return os.environ.get(key)")
+WRITES = (
+    *("count += 1", "ROWS = []", "ROWS.append(key)", "rows().append(key)", "NAMES[key].pop()", "TALLY.record(key)"),
+    *("TALLY.last = key", "setattr(TALLY, key, 1)", "return next(NUMBERS)", "return RANDOM[key].random()"),
+    *("return GROUPS[key]", "os.environ[key] = key", "os.chdir(key)"),
+)
+
+
+@pytest.fixture
+def fills_before(load):
+    """What a replay makes of a note with that variable, in a process where the trace has not run."""
+
+    def run(source, variable, made=()):
+        fills = possible_fills(Snapshot(load(source), ("a",), {}), {"variable": variable}, set(made))
+        return fills and [each.path for each in fills]
+
+    return run
+
+
+@pytest.fixture
+def without_sqlite(monkeypatch):
+    monkeypatch.setitem(globals(), "PRELUDE", PRELUDE.replace("sqlite3, ", ""))
+
+
+@pytest.mark.parametrize("case", FILLS)
+def test_a_fill_is_recognized_without_its_value(changes_of, fills_before, without_sqlite, case):
+    (path,) = changes_of(FILLS[case]).filled
+    assert fills_before(FILLS[case], path.partition(".")[0]) == [path]
+
+
+@pytest.mark.parametrize("case", LOSSES)
+def test_a_loss_is_recognized_without_its_value(changes_of, fills_before, without_sqlite, case):
+    source = textwrap.dedent(LOSSES[case]) + "import sqlite3" * ("sqlite3" in LOSSES[case])
+    assert fills_before(source, changes_of(source).variable) is None
+
+
+@pytest.mark.parametrize("statement", [*READS, *WRITES])
+def test_a_note_names_only_the_first_change(fills_before, without_sqlite, statement):
+    assert fills_before(BESIDE_A_CLIENT.format(statement), "shared") == (["shared"] if statement in READS else None)
+
+
+def test_a_second_change_of_a_lazy_value_is_no_fill(fills_before, without_sqlite):
+    assert fills_before(FILLS["a getter"], "shared", made=[(id(None), "shared")]) is None
+    assert fills_before(FILLS["a memo with try"], "MEMO", made=[(id(None), "MEMO")]) == ["MEMO"]

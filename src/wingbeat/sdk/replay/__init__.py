@@ -13,7 +13,8 @@ See docs/decisions/0031-replay.md.
 - `matching.py` and `comparison.py` find the earlier call that a call repeats.
 - `sequencer.py`, `timers.py` and `branches.py` keep the order of results and timers, and the identity of asyncio tasks.
 - `traces.py`, `generators.py`, `bodies.py` and `pickles.py` keep the outcomes of traces, and `local_files.py` and
-  `mutations.py` what else a trace has changed. `runtime/fills.py` tells which changes a replay can do without.
+  `mutations.py` what else a trace has changed. `runtime/fills.py` tells which changes a replay can do without,
+  and `legacy_fills.py` applies that to the journals of release 0.5.
 - `reuse.py` takes over traces in a recovery, with `control/recovery/trace_reuse.py`, and `order.py` tells the server
   what each call has waited for.
 - `monitor.py` stops a replay that differs, and `differences.py` fails the task or reports it.

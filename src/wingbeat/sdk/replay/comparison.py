@@ -11,7 +11,7 @@ import contextlib
 import hashlib
 import itertools
 import re
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from importlib import import_module
 from typing import Any, NamedTuple
 
@@ -121,9 +121,9 @@ def _leaves(value: Any) -> Iterator[Any]:
 class Comparison:
     """Turns inputs into views, which are equal if the inputs mean the same. Stored data is read once, and only here."""
 
-    def __init__(self, raw_data: str, filled: Container[str] = ()) -> None:
+    def __init__(self, raw_data: str, filled: Iterable[str] = ()) -> None:
         """`raw_data` has the folders of the action's attempts. The `filled` attributes of pickles are disregarded."""
-        self._filled = filled
+        self.filled = set(filled)
         self._stored = re.compile(re.escape(raw_data) + r"/\d+/[0-9a-f]{32}")
         self._digests: dict[str, str] = {}
 
@@ -173,7 +173,7 @@ class Comparison:
         def normal(value: Any) -> Any:
             if isinstance(value, Pickled):
                 data = value.data or text(value.uri).encode()
-                digest = _value_digest(pickles[value], text, self._filled) if value in pickles else _digest(data)
+                digest = _value_digest(pickles[value], text, self.filled) if value in pickles else _digest(data)
                 return Summary(f"<pickled value {digest}>")
             if isinstance(value, dict):
                 return {normal(key): normal(each) for key, each in value.items()}

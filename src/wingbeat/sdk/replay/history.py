@@ -96,6 +96,8 @@ class History:
         self.timers: dict[str, Entry] = {}
         self.notes: dict[str, Entry] = {}
         """These and the timers also have the `attempt` and the `raw_data` of the launch that wrote them."""
+        self.legacy_notes: dict[str, int] = {}
+        """For each note that release 0.5 has written, a number that stands for its launch."""
         self.events: dict[Event, None] = {}
         """What a replay must repeat, in order."""
         self.seconds: dict[str, float] = {}
@@ -139,6 +141,9 @@ class History:
             elif kind in ("timer", "note"):
                 origin = {key: launch.get(key) for key in ("attempt", "raw_data")}
                 (self.timers if kind == "timer" else self.notes)[fields["name"]] = fields | origin
+                self.legacy_notes.pop(fields["name"], None)
+                if "values" not in launch:
+                    self.legacy_notes[fields["name"]] = launch.get("read", 0)
             elif kind in (CALL, END):
                 self.events[kind, fields["name"]] = None
                 if kind == CALL:

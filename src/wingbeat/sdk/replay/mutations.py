@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import dis
 import functools
 import gc
 import inspect
@@ -91,6 +92,17 @@ class Changes(NamedTuple):
     """The lazy values and memos, such as `self.client`, which are made again when they are needed."""
 
 
+class Place(NamedTuple):
+    """An argument, a variable, or one attribute of the project's objects in them, as it was before a trace."""
+
+    path: str
+    variable: Variable
+    value: Any
+    holder: Any
+    is_leaf: bool
+    """Otherwise its attributes are places of their own."""
+
+
 class _Part:
     """The state of a variable, an argument, or one attribute of the project's objects in them."""
 
@@ -99,7 +111,7 @@ class _Part:
     ) -> None:
         """Unless it `is_leaf`, its attributes are parts of their own."""
         self.variable, self.value, self.holder = variable, value, holder
-        self._is_argument = is_argument
+        self.is_leaf, self._is_argument = is_leaf, is_argument
         self._limit = _WHOLE if is_argument else VARIABLE_BYTES
         self.fingerprint = self._fingerprint(value) if is_leaf else type(value)
         if self._is_partial and (write := self._write(users)) is not Write.NONE:
@@ -153,6 +165,15 @@ class _Watched:
     def __init__(self, variable: Variable, read: _Read, users: _Users, *, is_argument: bool = False) -> None:
         self.variable, self._read, self._users, self._is_argument = variable, read, users, is_argument
         self._before = self._parts()
+
+    def places(self, users: _Users) -> Iterator[Place]:
+        """Also the attributes that the project's objects lack, and that their methods or the trace assign."""
+        for path, part in self._before.items():
+            yield Place(path, part.variable, part.value, part.holder, part.is_leaf)
+            if not part.is_leaf:
+                kind = type(part.value)
+                for name in _stored_attributes([*users, *_methods(kind)]) - set(_attributes(part.value) or ()):
+                    yield Place(f"{path}.{name}", _attribute(name, kind, part.variable.code), None, part.value, True)
 
     def filled(self, users: list[types.CodeType]) -> list[str] | None:
         """The parts that were only filled; None if any has changed otherwise. `users` are the trace's functions."""
@@ -211,6 +232,7 @@ class Snapshot:
         arguments = [
             each for each in (*zip(names, args, strict=False), *kwargs.items()) if type(each[1]) not in _SCALARS
         ]
+        self._code = code
         self._arguments = [
             _Watched(Variable(name, Scope.CAPTURED, code), functools.partial(_identity, value), [], is_argument=True)
             for name, value in arguments
@@ -238,10 +260,25 @@ class Snapshot:
         """Whether the trace's code mentions that function, directly or through the project's other functions."""
         return inspect.unwrap(function) in self._reach.functions
 
-    def changes(self) -> Changes:
+    def users(self) -> _Users:
+        """Without the cached functions."""
         getters = [inspect.unwrap(getter) for _, getter, _ in self._caches]
-        functions = [each for each in self._reach.functions if inspect.isfunction(each) and each not in getters]
-        users = [each.__code__ for each in functions]
+        return [each.__code__ for each in self._reach.functions if inspect.isfunction(each) and each not in getters]
+
+    def places_from(self, name: str, *, is_argument: bool) -> list[Place]:
+        """Without those of the arguments, or of the variables in the trace's own body, that precede this one."""
+        watched = itertools.dropwhile(
+            lambda each: each.variable.name != name and each.variable.code is self._code,
+            self._arguments if is_argument else self._variables,
+        )
+        return [place for each in watched for place in each.places(self.users())]
+
+    def mentioned(self) -> set[str]:
+        """The global names and attributes in the trace and in the project's functions below it."""
+        return {name for each in self._reach.functions if inspect.isfunction(each) for name in _names_in(each.__code__)}
+
+    def changes(self) -> Changes:
+        users = self.users()
         filled: list[str] = []
 
         def lost(watched: list[_Watched]) -> list[str]:
@@ -324,6 +361,20 @@ def _settings() -> dict[str, Any]:
 def _names_in(code: types.CodeType) -> tuple[str, ...]:
     inner = (_names_in(each) for each in code.co_consts if isinstance(each, types.CodeType))
     return tuple(dict.fromkeys(itertools.chain(code.co_names, *inner)))
+
+
+def _stored_attributes(codes: _Users) -> set[str]:
+    names = set()
+    for code in codes:
+        names |= {each.argval for each in dis.get_instructions(code) if each.opname == "STORE_ATTR"}
+        names |= _stored_attributes([each for each in code.co_consts if isinstance(each, types.CodeType)])
+    return names
+
+
+def _methods(kind: type) -> _Users:
+    members = (member for each in _own_bases(kind) for member in vars(each).values())
+    functions = (member.fget if isinstance(member, property) else member for member in members)
+    return [inspect.unwrap(each).__code__ for each in functions if inspect.isfunction(each)]
 
 
 def _content(cell: types.CellType) -> Any:

@@ -26,6 +26,7 @@ from .generators import Stream, is_generator
 from .history import Entry
 from .journal import Journal
 from .launch import Call, Launch
+from .legacy_fills import UNDECIDED_ADVICE, LegacyFills
 from .local_files import LocalFiles, left_by, locate, stored_names, watch_opens
 from .mutations import SeededGenerators, Snapshot
 from .pickles import Unpickler, dump, dumps
@@ -72,6 +73,7 @@ class Traces:
         self._streams: dict[str, Stream] = {}
         self._snapshots: dict[str, Snapshot] = {}
         self._generators = SeededGenerators()
+        self._legacy_fills = LegacyFills(launch)
         self._inner: dict[str, set[str]] = {}
         """For each running trace, the traces that were called inside one meanwhile."""
         self._files: LocalFiles | None = None
@@ -150,7 +152,7 @@ class Traces:
             outcome = None
             self._run(call, function)
         elif not call.reused:
-            self._check_effects(call)
+            self._check_effects(call, function)
         if is_generator(function) and not call.reused:  # It has no record while it yields.
             launch.order.runs(call, is_visible=True)
         if replaces and is_generator(function):
@@ -261,9 +263,12 @@ class Traces:
         self._launch.differences.mismatch(f"it takes more items from {call.record.label}")
         self._launch.check_failed()
 
-    def _check_effects(self, call: Call) -> None:
+    def _check_effects(self, call: Call, function: Any) -> None:
         """For a trace that is skipped. Running it instead is not safe: it may also have charged a card."""
         launch, note = self._launch, self._note(call)
+        is_legacy = call.name in launch.history.legacy_notes
+        if is_legacy and mutation_in(note) and self._legacy_fills.explain(call, function, note):
+            note = note | {"argument": "", "variable": ""}
         self._prevent_suspension(call, note)
         if call.earlier is None:
             return
@@ -272,7 +277,7 @@ class Traces:
         elif note.get("changed"):
             what, advice = f"changed the local file {note['changed'][0]}", FILES_ADVICE
         elif mutation := mutation_in(note):
-            what, advice = f"changed {mutation}", MUTATION_ADVICE
+            what, advice = f"changed {mutation}", UNDECIDED_ADVICE if is_legacy else MUTATION_ADVICE
         elif generator := self._generators.change(note.get("generators", {})):
             what, advice = f"changed {generator}", GENERATOR_ADVICE
         else:

@@ -22,6 +22,8 @@ from typing import Any, NamedTuple, cast
 from .unobserved import WINGBEAT_FOLDER
 
 CONTAINERS = (list, dict, set, collections.deque)
+UNKNOWN: Any = object()
+"""In place of a value that another process has made. It may be a container, or an object of any class."""
 MAX_METHOD_DEPTH = 3
 """How far the methods of a value are followed to see whether they change it."""
 _MUTATING = frozenset(
@@ -85,7 +87,7 @@ def is_own(module: str) -> bool:
 def is_lazy(variable: Variable, value: Any, *, is_data: bool) -> bool:
     """For a variable that was None, missing or empty, and now has `value`."""
     if variable.code is None or _definition(variable.code) is None:  # As from a notebook.
-        return not is_data and not is_own(type(value).__module__)
+        return value is not UNKNOWN and not is_data and not is_own(type(value).__module__)
     return _is_filled_on_demand(variable, [value], keyed=False, may_close=not is_data)
 
 
@@ -122,15 +124,26 @@ def write_to(variable: Variable, users: tuple[types.CodeType, ...], *, has_lengt
     if any(map(_is_assigned_into, own)):
         return Write.ASSIGNED
     functions = [function for code in users if (function := _definition(code))]
-    reached = dict.fromkeys(uses, _Share.WHOLE)
-    for node in (pending := list(reached)):
-        if _may_write(node, reached[node], has_length=has_length):
-            return Write.POSSIBLE
-        for other, share in _stand_ins(node, reached[node], functions):
-            if other not in reached:
-                reached[other] = share
-                pending.append(other)
-    return Write.NONE
+    return Write.POSSIBLE if _leads_to_write(uses, functions, has_length=has_length) else Write.NONE
+
+
+@functools.lru_cache(maxsize=1024)
+def may_change(variable: Variable, users: tuple[types.CodeType, ...], *, in_place: bool) -> bool:
+    """Whether a function of the project may assign to it while `users` run or, with `in_place`, write to its value."""
+    if variable.code is None or (definition := _definition(variable.code)) is None:
+        return True
+    binder = _binder(definition, variable.name) if variable.scope is Scope.CAPTURED else None
+    if variable.scope is Scope.CAPTURED and binder is None:  # It is one of `*args` or `**kwargs`.
+        return True
+    callers = [function for code in users if (function := _definition(code))]
+    outer = set(_ancestors(definition)).difference(callers)
+    mentioning = _functions_that_mention(variable.name, variable.code)
+    functions = [each for each in mentioning if isinstance(each, _FUNCTIONS) and each not in outer]
+    named = (node for function in functions for node in _own_nodes(function) if _name_of(node) == variable.name)
+    uses = [node for node in named if _is_use(node, variable, binder) and not _is_constructed(node)]
+    if any(isinstance(getattr(node, "ctx", None), (ast.Store, ast.Del)) for node in uses):
+        return True
+    return in_place and _leads_to_write(uses, [*functions, *callers], has_length=False)
 
 
 # -- the rule ----------------------------------------------------------------------------------------------------------
@@ -143,9 +156,11 @@ def _is_filled_on_demand(variable: Variable, values: list[Any], *, keyed: bool, 
         return False
     # A replay runs no trace that has ended, so calling one does not fill the variable.
     getters = {user.function.name for user in fillers if not _is_trace(user.function)}
+    is_known = all(value is not UNKNOWN for value in values)
     for user in users:
+        closes = may_close and user.only_closes and (is_known or user.only_calls_close)
         calls_getter = any(_name_of(node) in getters for node in _own_nodes(user.function))
-        if not (user.fills or calls_getter or (may_close and user.only_closes)):
+        if not (user.fills or calls_getter or closes):
             return False
     exposed = [node for user in users for node in user.reads if not user.is_setup(node)]
     for getter in getters:
@@ -180,6 +195,10 @@ class _User:
     def only_closes(self) -> bool:
         """Whether it only calls methods for their effect, as in `if client: client.close()`."""
         return bool(self.reads) and all(map(_is_command, self.reads))
+
+    @property
+    def only_calls_close(self) -> bool:
+        return all(_name_of(_parent(node)) in ("close", "aclose") for node in self.reads)
 
     def is_setup(self, node: ast.AST) -> bool:
         """Whether the node belongs to the statements that make the value: those from a fill to the end of its block."""
@@ -261,6 +280,11 @@ def _mutates(node: ast.AST, value: Any, depth: int = MAX_METHOD_DEPTH) -> bool:
         return _mutates(parent, value, depth)  # An item of a container is taken for a container.
     if isinstance(value, CONTAINERS):
         return parent.attr in _MUTATING
+    if value is UNKNOWN:
+        methods = _definitions_of(parent.attr) if depth else []
+        selves = (each for method in methods for each in _mentions(method, ["self"]))
+        is_changed_inside = any(_mutates(each, value, depth - 1) for each in selves)
+        return parent.attr in _MUTATING or is_changed_inside or _mutates(parent, value, depth)
     method = inspect.getattr_static(type(value), parent.attr, None)
     if not inspect.isfunction(method):
         return _mutates(parent, getattr(value, "__dict__", {}).get(parent.attr), depth)
@@ -290,6 +314,18 @@ def _is_assigned_into(node: ast.AST) -> bool:
     if isinstance(parent, ast.keyword):
         return parent.arg == "out"
     return isinstance(parent, ast.AugAssign) and parent.target is node
+
+
+def _leads_to_write(uses: list[ast.AST], functions: list[Any], *, has_length: bool) -> bool:
+    reached = dict.fromkeys(uses, _Share.WHOLE)
+    for node in (pending := list(reached)):
+        if _may_write(node, reached[node], has_length=has_length):
+            return True
+        for other, share in _stand_ins(node, reached[node], functions):
+            if other not in reached:
+                reached[other] = share
+                pending.append(other)
+    return False
 
 
 def _may_write(node: ast.AST, share: _Share, *, has_length: bool) -> bool:
@@ -433,6 +469,12 @@ def _is_initial(use: ast.AST) -> bool:
         return value.value is None
     is_conditional = isinstance(_parent(statement), ast.If)
     return value is None or (isinstance(value, (ast.Dict, ast.List)) and not is_conditional)
+
+
+def _is_constructed(use: ast.AST) -> bool:
+    """Whether it gives a new object its attribute."""
+    is_stored = isinstance(use, ast.Attribute) and isinstance(use.ctx, ast.Store) and _name_of(use.value) == "self"
+    return is_stored and getattr(_function_of(use), "name", "") in ("__init__", "__post_init__")
 
 
 def _alias_names(node: ast.AST) -> list[str]:
