@@ -61,7 +61,8 @@ queues:
 - Durations are seconds, or have a unit: `90s`, `10m`, `1h30m`, `30d`. Write months as days.
 - Retention periods, such as `keep_runs` and `image_ttl`, need a unit, and `min` for minutes.
 - Sizes are bytes, or have a unit: `512MiB`, `8GiB`.
-- Lists are comma-separated. The file also accepts YAML lists, and mappings for `NAME=VALUE` lists.
+- Lists are comma-separated, and repeated options add up.
+  The file also accepts YAML lists, and mappings for `NAME=VALUE` lists.
 - Ambiguous values are rejected, such as `keep_runs: yes`, the duration `6M`, `memory: 8` or a duplicate key."""
 
 PHASES = """\

@@ -207,3 +207,17 @@ def test_a_repeatable_option_keeps_every_value(cli: Cli, name: str) -> None:
     option = f"--{name.replace('_', '-')}"
     facts = json.loads(cli("config", option, "a.example", option, "b.example", "-o", "json").out)
     assert facts[name]["value"] == ["a.example", "b.example"]
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "second"),
+    [
+        ("pass_env", "A,B", "C"),
+        ("queues", "a=1,b=2", "c=3"),
+        ("log_links", "A=https://a.example", "B=https://b.example"),
+    ],
+)
+def test_the_lists_of_a_repeated_option_add_up(cli: Cli, name: str, first: str, second: str) -> None:
+    option = f"--{name.replace('_', '-')}"
+    facts = json.loads(cli("config", option, first, option, second, "-o", "json").out)
+    assert facts[name]["value"] == [*first.split(","), second]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, get_origin
 
 import click
 
@@ -17,7 +17,6 @@ from wingbeat.settings.model import Settings, default_data_dir, find_data_dir, f
 from wingbeat.settings.slurm import TABLES, TEXTS
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
-_REPEATABLE = ("allow_host", "share", "share_port", "quotas", "report_hosts", *TABLES, *TEXTS)
 _CREDENTIAL = re.compile(r"://[^/,]*:[^/]*@|https?://[^/,]*@|[?&]\w*(password|secret)=", re.IGNORECASE)
 _WEBHOOK = re.compile(r"https?://", re.IGNORECASE)
 """Whoever knows its address may post to it."""
@@ -51,6 +50,11 @@ def no_credential(context: click.Context, parameter: click.Parameter, value: Any
     return value
 
 
+def _one_list(context: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> Any:
+    """The callback of a list's option, whose uses add up."""
+    return no_credential(context, parameter, ",".join(values) if values else None)
+
+
 def setting_options(*names: str, command: str = "up") -> Decorator:
     """Options for the settings `names` (all of `command` without), and `--config`."""
 
@@ -61,9 +65,11 @@ def setting_options(*names: str, command: str = "up") -> Decorator:
             how: Any = {
                 "metavar": placeholder(name),
                 "help": help_text(name, command),
-                "multiple": name in _REPEATABLE,
+                "multiple": name in (*TABLES, *TEXTS),
                 "callback": not_empty if name == "data_dir" else no_credential,
             }
+            if get_origin(field.annotation) is tuple and not how["multiple"]:
+                how |= {"multiple": True, "callback": _one_list}
             function = click.option(flags, name, default=None, **how)(function)
         return click.option(
             "--config", type=click.Path(path_type=Path), metavar="FILE", help="YAML file with settings."
