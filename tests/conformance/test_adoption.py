@@ -24,6 +24,17 @@ def test_tasks_workers_and_apps_outlive_a_crash_and_are_not_started_again(start_
     assert sorted((server.data / "attempts").glob("app.*")) == replicas != []
 
 
+def test_an_adopted_worker_serves_new_runs_only_if_this_server_would_start_the_same(start_server):
+    def restarted_in(region):
+        server.stop("--keep-tasks", check=True)
+        server.up("--pass-env", "REGION", REGION=region)
+        return server.finish(server.start("adopted", "region"))["outputs"][0].split()
+
+    server = start_server()
+    first, same, changed = (restarted_in(region) for region in ("eu", "eu", "us"))
+    assert first == same and (first[0], changed[0]) == ("eu", "us")
+
+
 def test_a_task_waits_for_another_run_through_an_outage_that_the_sdk_would_not_survive(start_server, tmp_path):
     server = start_server()
     run = server.start("adopted", "waits_for_run", "--folder", str(tmp_path))

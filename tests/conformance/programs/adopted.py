@@ -1,6 +1,7 @@
 """Tasks that wait for the file `go`, while the test kills the server."""
 
 import asyncio
+import os
 import pathlib
 
 import flyte
@@ -49,3 +50,11 @@ async def waits_for_run(folder: str) -> str:
     stamp(folder, "started")
     await run.wait.aio(quiet=True)
     return (await run.outputs.aio())[0]
+
+
+lasting = flyte.TaskEnvironment("adopted_lasting", resources=small, reusable=flyte.ReusePolicy(1, idle_ttl=600))
+
+
+@lasting.task
+async def region() -> str:
+    return f"{os.environ.get('REGION')} {os.getpid()}"

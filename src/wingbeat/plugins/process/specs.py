@@ -55,6 +55,8 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The server's. Without it, no task is observed."""
     private_framework_ports: bool = False
     """Whether a framework's ports must be closed to other users. A sandbox has a network of its own."""
+    setup: str = ""
+    """A digest of what this server gives to every launch. An adopted worker with another one takes no new actions."""
 
 
 class Specs:

@@ -112,10 +112,11 @@ class Replicas(WarmProcesses[End]):
                 self.ended_unseen |= {token: status} if status.state in _OVER else {}
                 await self._remove(token)
                 continue
-            _, key, _, name = token.split("-", 3)
+            _, pool_and_setup, _, name = token.split("-", 3)
+            key, _, setup = pool_and_setup.partition(".")
             pool = self._pool(key, Policy(name=name))
             self._know(pool, token)
-            if status.other_isolation:
+            if setup != self._settings.setup:
                 pool.replicas[token].expiring = pool.replicas[token].draining = True
             self._adopted.add(token)
             self._note_status(token, status)
@@ -174,7 +175,7 @@ class Replicas(WarmProcesses[End]):
         """Start what the policy wants for those that wait. Returns why not, if so. Raises PermanentPluginError."""
         while self.lacking(pool):  # others come and go meanwhile
             name = re.sub("[^A-Za-z0-9_.]", "_", pool.policy.name)[:40]
-            token = f"{self._prefix}{self._key(context)}-{secrets.token_hex(4)}-{name}"
+            token = f"{self._prefix}{self._key(context)}.{self._settings.setup}-{secrets.token_hex(4)}-{name}"
             self._know(pool, token)
             id, sized = identity(token), bool(pool.capacity)
             try:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hmac
 import os
 import signal
 import socket
+import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import structlog
 
+from wingbeat import __version__
 from wingbeat.apps.editors import editor_key
 from wingbeat.apps.local.backend import LocalBackend
 from wingbeat.apps.local.callers import caller_address
@@ -241,6 +244,7 @@ class Server(Assembly):
             editor_key=partial(editor_key, self.control.vault),
             data_port=lambda: self.data_server.port,
             private_framework_ports=settings.isolation != "sandbox" and not settings.open_framework_ports,
+            setup=_setup_digest(settings, self.folder.id),
         )
         masks = self.control.masks
         self._log_masks.connect(masks)
@@ -514,3 +518,12 @@ def run_server(settings: Settings, listener: socket.socket) -> int:
     configure_logging(settings.log_level, settings.log_format)
     run_until_told(Server(settings, listener).run)
     return 0
+
+
+def _setup_digest(settings: Settings, key: str) -> str:
+    """It has a key, because its inputs may hold passwords, and others may see it in the names of processes."""
+    for_tasks = {name: value for name, value in settings if not name.startswith(("apps_", "keep_"))}
+    setup = repr(
+        (__version__, Path(sys.prefix).resolve(), for_tasks, sorted(host_variables(settings.pass_env).items()))
+    )
+    return hmac.digest(key.encode(), setup.encode(), "sha256").hex()[:8]
