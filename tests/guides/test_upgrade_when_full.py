@@ -74,6 +74,7 @@ def test_sqlite_on_full_nodes(cluster, user):
     with cluster.scheduling_on(second):
         half = free_millicores(cluster, second) // 2
         last_release.install(cluster, user, without="databaseSecret: postgres\n")
+        shell("kubectl delete secret postgres -n wingbeat")  # The chart would take an unused one for a task's.
         start(user, "running", half)
         user.paused("running")
     with cluster.scheduling_on(first):
