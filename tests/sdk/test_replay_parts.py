@@ -1,5 +1,6 @@
 """The journal, the history and the comparison of inputs, without a server."""
 
+import gc
 import os
 import pickle
 import random
@@ -8,6 +9,7 @@ import subprocess
 import sys
 import time
 import types
+from pathlib import Path
 
 import flyte.errors
 import flyte.storage
@@ -219,6 +221,7 @@ def test_what_a_trace_writes_in_a_large_tree_is_noticed_beyond_the_watched_files
 
 @pytest.mark.parametrize("notified", [True, False])
 def test_what_native_code_writes_in_a_large_tree_is_noticed(tmp_path, monkeypatch, notified, starts_processes):
+    monkeypatch.setattr(local_files, "POLL_BUDGET", 2000)  # It changes to inotify during the first trace.
     if not notified:
         monkeypatch.setattr(sys, "platform", "darwin")
     names = sorted(f"{number}/rows" for number in range(600))
@@ -243,10 +246,22 @@ def test_what_native_code_writes_in_a_large_tree_is_noticed(tmp_path, monkeypatc
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
-def test_a_trace_that_only_reads_does_not_pay_for_a_large_tree(tmp_path, monkeypatch):
+def test_only_many_traces_in_a_large_tree_take_an_inotify_instance_and_then_look_at_no_file(tmp_path, monkeypatch):
+    def instances():
+        return sum(link.resolve().name == "anon_inode:inotify" for link in Path("/proc/self/fd").iterdir())
+
+    def trace(count):
+        for _ in range(count):
+            files.begin("earlier", ())
+            files.end("earlier")
+
     for number in range(1000):
         (tmp_path / str(number)).write_text("1")
-    files = LocalFiles(Folders(str(tmp_path)), "/storage")
+    gc.collect()
+    before, files = instances(), LocalFiles(Folders(str(tmp_path)), "/storage")
+    trace(10)
+    assert instances() == before
+    trace(50)
     files.begin("first", ())
     monkeypatch.setattr(local_files, "_version", lambda path: pytest.fail(f"it has looked at {path}"))
     (tmp_path / "1").read_text()

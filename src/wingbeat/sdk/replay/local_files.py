@@ -22,6 +22,8 @@ from .inotify import Inotify
 
 MAX_POLLED = 300
 """Files and folders in the working or temporary folder. With more, the kernel is asked which of them to look at."""
+POLL_BUDGET = 100_000
+"""So many looks come first. A user has few inotify instances, usually 128, and the apps' proxy needs some of them."""
 MAX_VALUES = 200
 """Of the parts of a result that are searched for paths."""
 CLOCK_TICK = 0.05
@@ -67,6 +69,7 @@ class WorkingFolder:
         """A hash of each file's version, which takes less memory."""
         self._inotify: Inotify | None = None
         self._may_use_inotify = True
+        self._polled = 0
         files = self._scan(self._root)
         self._subscribe_if_large(len(files))
         self._watch(files)
@@ -105,7 +108,9 @@ class WorkingFolder:
         return list(self._watched), list(self._folders)
 
     def _subscribe_if_large(self, files: int) -> None:
-        if self._may_use_inotify and not self._inotify and files + len(self._folders) > MAX_POLLED:
+        entries = files + len(self._folders)
+        self._polled += entries
+        if self._may_use_inotify and not self._inotify and entries > MAX_POLLED and self._polled > POLL_BUDGET:
             try:
                 self._inotify = Inotify()
             except OSError:
