@@ -173,6 +173,8 @@ def test_the_next_run_after_an_edit_or_a_purge_has_the_released_files(server):
     before = images(server)
     assert both(server) == ["1.0", "1.0"]
     assert images(server) == before, "bytecode needs no build"
+    # A busy machine compiles only what the compiler has seen a task import, and it may have started after that task.
+    assert both(server) == ["1.0", "1.0"]
     until(lambda: compiled.exists() and compiled.stat().st_size > 20, 200)
 
     edit(installed(first, "wren.py"), "")
