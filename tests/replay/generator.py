@@ -8,6 +8,7 @@ import contextlib
 import dataclasses
 import itertools
 import random
+import re
 import textwrap
 from collections import Counter
 
@@ -73,6 +74,8 @@ class Program:
     """Labels whose value may differ between two runs, but not between two launches."""
     cancelled: set = dataclasses.field(default_factory=set)
     """Labels of children that may be cancelled before they start."""
+    groups: list = dataclasses.field(default_factory=list)
+    """For each `TaskGroup`, the labels of its two branches. A failure in one cancels the other."""
     traces: set = dataclasses.field(default_factory=set)
     failing_traces: set = dataclasses.field(default_factory=set)
     timeouts: set = dataclasses.field(default_factory=set)
@@ -438,13 +441,14 @@ class _Block:
 
     def branches(self):
         """Coroutines with several steps each, side by side."""
-        names, free = [], False
+        names, free, labels = [], False, []
         for _ in range(2):
             names.append(f"branch_{self.label()}")
             block = _Block(self.writer, self.parent, True, self.depth + 1, self.values)
             for _ in range(self.random.randint(1, 2)):
                 block.step()
             block.may_fail()
+            labels.append(set(re.findall(r"\{folder\}/(s\d+)", "\n".join(block.lines))))
             text, is_free = block.text()
             free |= is_free
             with self.under(f"async def {names[-1]}():"):
@@ -452,6 +456,7 @@ class _Block:
         if self.random.random() < 0.5:
             expression = f"await asyncio.gather({', '.join(f'{name}()' for name in names)})"
         else:
+            self.program.groups.append(labels)
             with self.under("async with asyncio.TaskGroup() as group:"):
                 self.add(f"tasks = [{', '.join(f'group.create_task({name}())' for name in names)}]")
             expression = "[task.result() for task in tasks]"

@@ -113,12 +113,20 @@ def _executions(program, plain, run, *, complete):
             yield f"{label} ran as several actions: {started[label]}"
 
 
+def _cancelled_by_group(program):
+    """The calls that a `TaskGroup` cancels if they are running when the disturbed branch fails."""
+    failing = program.point and program.point.label
+    pairs = (pair for first, second in program.groups for pair in ((first, second), (second, first)))
+    return {label for own, other in pairs if failing in own for label in other}
+
+
 def _may_run_again(program, run):
     """Work in progress in a process that ended, and what a retry repeats: failed traces and aborted children."""
     before, again = run.before_relaunch(), Counter()
     seen = before.by_label("saw")
+    repeated = program.failing_traces | program.cancelled | (_cancelled_by_group(program) - seen.keys())
     for label, actions in before.by_label("start").items():
-        if program.disturbance == "retry" and label in program.failing_traces | program.cancelled:
+        if program.disturbance == "retry" and label in repeated:
             again[label] = 1
         elif label in seen or label in before.by_label("asking") or program.disturbance == "suspension":
             continue
