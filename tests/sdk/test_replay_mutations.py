@@ -30,6 +30,7 @@ import pytest
 
 from wingbeat.sdk.replay import mutations
 from wingbeat.sdk.replay.mutations import SeededGenerators, Snapshot
+from wingbeat.sdk.runtime import fills
 
 
 class Chat(pydantic.BaseModel):
@@ -432,6 +433,19 @@ def test_an_argument_is_compared_whole():
     assert snapshot.changes().argument == "data"
 
 
+@pytest.fixture
+def only_this_file(monkeypatch):
+    """Calls are followed by name into all modules of the project, which are otherwise all that pytest has collected."""
+    caches = [each for each in vars(fills).values() if hasattr(each, "cache_clear")]
+    monkeypatch.setattr(fills, "_files_that_mention", lambda name, code: [__file__])
+    for cache in caches:
+        cache.cache_clear()
+    yield
+    for cache in caches:
+        cache.cache_clear()
+
+
+@pytest.mark.usefixtures("only_this_file")
 def test_a_large_variable_is_not_read_whole_for_a_trace_that_only_reads_it_or_fills_a_memo(monkeypatch):
     assert len([square(number) for number in range(50_000)]) * 2 > mutations.VARIABLE_BYTES
     limits, checksum = set(), mutations._Checksum
