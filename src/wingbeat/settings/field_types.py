@@ -45,7 +45,7 @@ Names = Annotated[tuple[str, ...], NoDecode, BeforeValidator(split)]
 Links = Annotated[tuple[str, ...], NoDecode, BeforeValidator(quantities.split_links)]
 Hosts = Annotated[Names, AfterValidator(lambda names: tuple(" ".join(names).replace(",", " ").split()))]
 Items = Annotated[Names, AfterValidator(lambda items: split(",".join(items)))]
-"""For a repeatable option, each use of which may be a list."""
+"""An item of its YAML list may be a comma-separated list too."""
 Pair = Annotated[str, matching(r"[^=]+=[^=]+", "expected comma-separated pairs such as `spark=my-spark`")]
 Pairs = Annotated[tuple[Pair, ...], NoDecode, BeforeValidator(split)]
 Port = Annotated[int, Field(ge=0, le=65535)]
