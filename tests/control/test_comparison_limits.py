@@ -158,6 +158,7 @@ async def test_a_spare_worker_serves_the_next_comparison_and_an_unused_one_ends(
         return process
 
     monkeypatch.setattr(spare_workers, "DELAY_SECONDS", 0)
+    monkeypatch.setattr(spare_workers, "BUSY_SECONDS", 0)
     spares = spare_workers.SpareWorkers(start_worker)
     first = await spares.take()
     (spare,) = {await started.get(), await started.get()} - {first}
@@ -169,8 +170,23 @@ async def test_a_spare_worker_serves_the_next_comparison_and_an_unused_one_ends(
         assert await process.communicate() == (b"", b"") and process.returncode == 0
 
 
+async def test_a_spare_worker_does_not_start_while_the_machine_is_busy(monkeypatch):
+    busy, started = [True, True, False], asyncio.Queue()
+
+    async def start():
+        started.put_nowait(len(busy))
+        raise OSError
+
+    monkeypatch.setattr(spare_workers, "DELAY_SECONDS", 0)
+    monkeypatch.setattr(spare_workers, "BUSY_SECONDS", 300)
+    monkeypatch.setattr(spare_workers, "machine_is_busy", lambda: busy.pop(0))
+    await spare_workers.SpareWorkers(start)._keep_one()
+    assert started.get_nowait() == 0
+
+
 def test_a_loop_can_close_while_a_spare_worker_starts(monkeypatch):
     monkeypatch.setattr(spare_workers, "DELAY_SECONDS", 0)
+    monkeypatch.setattr(spare_workers, "BUSY_SECONDS", 0)
     monkeypatch.setattr(spare_workers, "START_SECONDS", 0.2)
     keepers = []
 

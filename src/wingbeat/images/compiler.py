@@ -27,6 +27,7 @@ from wingbeat.images.compile_worker import LENGTH, NICE
 from wingbeat.images.inherited import for_interpreter
 from wingbeat.images.opened import OpenedFiles
 from wingbeat.images.store import Environment, EnvironmentStore
+from wingbeat.machine.system.host import machine_is_busy
 
 log = structlog.get_logger("wingbeat.images")
 
@@ -109,15 +110,6 @@ class Compiler:
             job.close()
         for job in jobs:
             job.close()
-
-
-def machine_is_busy() -> bool:
-    """Whether other threads are running on half of the CPUs, which are usually two to a core."""
-    try:
-        running = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[0])
-    except (OSError, ValueError, IndexError):
-        return False
-    return 2 * (running - 1) >= (os.cpu_count() or 1)
 
 
 class _Job:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime as dt
 import shlex
 from collections import Counter
@@ -188,12 +189,13 @@ class Planner:
 
     async def _can_go_back(self, parent: _Parent, call: _Call, spec: bytes) -> bool:
         """Whether an older result is valid, if the call gets the inputs of that one."""
-        if self._observes and call.old.action_type == ActionType.TASK:
-            results = {result_of(each): each for each in reversed(call.counterparts)}
-            for older in (each for each in call.counterparts[1:] if results[result_of(each)] is each):
-                if not (await self._decide(parent, older, spec, called_since(call.old))).reasons:
-                    return True
-        return False
+        if not self._observes or call.old.action_type != ActionType.TASK:
+            return False
+        results = {result_of(each): each for each in reversed(call.counterparts)}
+        older = [each for each in call.counterparts[1:] if results[result_of(each)] is each]
+        # At once, because each may need a comparison of bundles.
+        decisions = await asyncio.gather(*(self._decide(parent, each, spec, called_since(call.old)) for each in older))
+        return any(not decision.reasons for decision in decisions)
 
     async def _effects_since(self, old: ActionRecord) -> list[Effects]:
         return [*await self._recovery.chains.of_later_runs(self._root, old), self._effects]

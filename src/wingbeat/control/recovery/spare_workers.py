@@ -7,11 +7,16 @@ import contextlib
 from asyncio.subprocess import Process
 from collections.abc import Awaitable, Callable
 
+from wingbeat.machine.system.host import machine_is_busy
+
 SPARES = 7
 """A recovery compares its bundle with that of each run whose results it may reuse: under observation the last five,
 and those from which they have reused results."""
 DELAY_SECONDS = 0.5
 """Until a worker is replaced, so that its start does not compete with the run that has just needed one."""
+BUSY_SECONDS = 5.0
+"""How much longer that may be while the machine has no idle core."""
+_POLL_SECONDS = 0.1
 KEPT_SECONDS = 600.0
 START_SECONDS = 5.0
 """A loop that closes during a start also cancels asyncio's connection of the pipes, and then waits for them forever."""
@@ -43,6 +48,10 @@ class SpareWorkers:
 
     async def _keep_one(self) -> None:
         await asyncio.sleep(DELAY_SECONDS)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(BUSY_SECONDS):
+                while machine_is_busy():  # noqa: ASYNC110 - The kernel has no event for it.
+                    await asyncio.sleep(_POLL_SECONDS)
         try:
             async with asyncio.timeout(START_SECONDS):
                 process = await self._start()

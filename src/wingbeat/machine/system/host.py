@@ -306,3 +306,12 @@ def prefer_for_oom_kill() -> None:
     """When the machine runs out of memory, this process should be killed before the server."""
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
         file.write("500")
+
+
+def machine_is_busy() -> bool:
+    """Whether other threads are running on half of the CPUs, which are usually two to a core."""
+    try:
+        running = int(_proc("loadavg").split()[3].partition(b"/")[0])
+    except (ValueError, IndexError):
+        return False
+    return 2 * (running - 1) >= (os.cpu_count() or 1)
