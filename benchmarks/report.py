@@ -14,6 +14,7 @@ from tests.compatibility.releases import COMMITS
 
 from benchmarks.chart import chart
 from benchmarks.table import ADDED_DISK, PUBLISHED, RESULTS, Row
+from benchmarks.targets import missed
 from wingbeat import __version__
 
 README = RESULTS.with_name("README.md")
@@ -28,12 +29,15 @@ FOR_DEVELOPERS = re.compile(
 Result = dict[str, Any]
 
 
+def _recorded_rows(result: Result) -> list[Row]:
+    return [Row(**{key: cell for key, cell in row.items() if key != "ratios"}) for row in result["rows"]]
+
+
 def rows_of(result: Result) -> list[Row]:
     """The rows for the page. An earlier Wingbeat as a baseline only detects regressions, so such a row keeps just its
     own value."""
     rows: dict[object, Row] = {}
-    for index, recorded in enumerate(result["rows"]):
-        row = Row(**{key: cell for key, cell in recorded.items() if key != "ratios"})
+    for index, row in enumerate(_recorded_rows(result)):
         if row.peer.partition(" ")[0] in COMMITS or COMMIT.match(row.peer):
             rows.setdefault((row.what, row.unit), Row(row.what, row.unit, row.ours))
         elif not FOR_DEVELOPERS.search(f"{row.what} {row.peer}"):
@@ -91,6 +95,17 @@ def section(name: str, result: Result) -> str:
     return "\n".join(["", table, "", " ".join([f"{host(result)}; {source}, {result['at'][:10]}.", *notes]), "", ""])
 
 
+def misses(results: dict[str, Result]) -> str:
+    """Also of the rows that the other tables leave out."""
+    lines = [["Benchmark", "Measure", "Wingbeat", "Ratio", "Compared with", "Target"]]
+    for name in PUBLISHED:
+        for row in _recorded_rows(results[name]):
+            if missed(name, row):
+                figures = _rounded(row.ours, row.unit), _rounded(row.ratios)
+                lines.append([f"`{name}`", _capital(row.what), *figures, row.peer, f"`{row.target}`"])
+    return f"\n{_table(lines)}\n\n"
+
+
 def _series(version: str) -> str:
     return ".".join(version.split(".")[:2])
 
@@ -109,12 +124,13 @@ def render(results: dict[str, Result], version: str = __version__) -> dict[Path,
     if "dev" not in version:
         check_release(results, version)
     page = README.read_text()
-    for name in PUBLISHED:
+    sections = {name: section(name, results[name]) for name in PUBLISHED} | {"misses": misses(results)}
+    for name, text in sections.items():
         start, end = f"<!-- {name} -->\n", "<!-- end -->\n"
         before, found, rest = page.partition(start)
         if not found:
             raise ValueError(f"{README} has no place for {name}; add the lines {start.strip()} and {end.strip()}")
-        page = before + start + section(name, results[name]) + end + rest.partition(end)[2]
+        page = before + start + text + end + rest.partition(end)[2]
     return {README: page, CHART: chart(rows_of(results["peers"]))}
 
 

@@ -31,6 +31,13 @@ def test_the_readme_repeats_recorded_figures(results: Results) -> None:
     ]
 
 
+def test_the_page_lists_a_target_only_if_it_is_missed(results: Results) -> None:
+    row = next(each for each in results["idle"]["rows"] if each["target"] == "<= 200")
+    for memory, is_listed in ((199, False), (201, True)):
+        row["ours"] = [memory]
+        assert (f"| {memory} MiB |" in report.misses(results)) == is_listed
+
+
 def test_a_release_needs_its_own_figures_from_one_host(results: Results) -> None:
     for result in results.values():
         result |= {"version": "7.1.0.dev0", "machine": dict(results["idle"]["machine"])}
