@@ -46,7 +46,8 @@ class Project:
         subprocess.run(["git", *options, *arguments], cwd=self.root, check=True, capture_output=True)
 
     def run(self, *arguments):
-        env = os.environ | {"PYTHON": sys.executable}
+        # In the shared temporary folder, an inner pytest would spend minutes deleting what earlier stages left.
+        env = os.environ | {"PYTHON": sys.executable, "PYTEST_DEBUG_TEMPROOT": str(self.root.parent)}
         return subprocess.run([self.root / ".ci/run", *arguments], env=env, capture_output=True, text=True)
 
     def table(self, *arguments):
