@@ -41,6 +41,12 @@ done
 [ -z "$deleted" ] || kubectl wait --for=delete --timeout=5m $deleted
 unset deleted
 """
+REPORT = """
+kubectl get pods,ksvc -A -o wide || true
+kubectl events -A --types=Warning | tail -n 30 || true
+kubectl logs -n wingbeat -l app=wingbeat --prefix --tail=40 || true
+kubectl logs -n knative-serving deployment/net-kourier-controller --tail=20 || true
+"""
 
 
 class Cluster:
@@ -190,6 +196,4 @@ class Cluster:
             self.shell(f"kubectl uncordon {others}")
 
     def report(self):
-        return self.shell(
-            "kubectl get pods,ksvc -A -o wide; kubectl logs -n wingbeat -l app=wingbeat --prefix --tail=40 || true"
-        )
+        return self.shell(REPORT)

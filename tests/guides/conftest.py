@@ -11,6 +11,15 @@ from .cluster import Cluster
 from .user import User
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item, call):
+    """Later tests change the cluster, so a failure is reported with its state at that time."""
+    report = yield
+    if report.failed and call.when == "call" and (cluster := item.funcargs.get("cluster")):
+        report.sections.append(("The cluster after the failure", cluster.report()))
+    return report
+
+
 @pytest.fixture(scope="session")
 def podman(tmp_path_factory):
     env = images.podman(tmp_path_factory.mktemp("build") / "podman", images.ROOT)

@@ -145,7 +145,7 @@ def test_an_upgrade_cuts_no_requests(cluster, user, hosts):
     assert not before & {each["metadata"]["name"] for each in cluster.get("pods -l app=wingbeat")["items"]}
 
 
-def test_rotating_the_buckets_keys(cluster, user):
+def test_rotating_the_buckets_keys(cluster, user, hosts):
     def level():
         findings = json.loads(cluster.shell("wingbeat doctor --output json"))
         return next(each["level"] for each in findings if each["check"] == "bucket")
@@ -166,6 +166,8 @@ def test_rotating_the_buckets_keys(cluster, user):
         cluster.shell("kubectl exec -n wingbeat deployment/wingbeat -- sh -c 'echo $FLYTE_AWS_ACCESS_KEY_ID'")
         == "rotated\n"
     )
+    for host in hosts:
+        assert user.app(f"https://{host}/slow?seconds=0", **user.bearer).status_code == 200
 
 
 def test_drain(cluster, user, hosts):
