@@ -62,9 +62,10 @@ def test_the_batch_plugin_runs(release, tmp_path):
     check_fan_out(tmp_path, release / "examples/batch_plugin")
 
 
-def test_the_sensor_plugins_own_tests_pass(release):
+def test_the_sensor_plugins_own_tests_pass(release, tmp_path):
     example = release / "examples/plugin"
-    done = subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=example, capture_output=True, text=True)
+    command = [sys.executable, "-m", "pytest", "-q", "--basetemp", str(tmp_path / "temp")]
+    done = subprocess.run(command, cwd=example, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
