@@ -3,13 +3,15 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
+import signal
 import sys
 import time
 
 import pytest
-from machine_support import Folders, reached, until
+from machine_support import Folders, ended, reached, until
 
 from wingbeat.machine import BudgetSettings, ProcessState
+from wingbeat.machine.launch.facts import Facts
 from wingbeat.plugins.container.engines import Container, words
 
 IGNORES = "import signal, time; signal.signal(signal.SIGTERM, signal.SIG_IGN); print('up'); time.sleep(600)"
@@ -48,6 +50,27 @@ signal.signal(signal.SIGTERM, bye); print("up"); time.sleep(600)
         assert (status.state, status.exit_code, status.killed) == (ProcessState.EXITED, 0, "abort")
         assert folders.output("t1") == ["up", "saying goodbye"]
         assert ("system", "terminating: abort") in folders.log("t1")
+
+
+async def test_a_launch_ends_only_after_its_kill_is_recorded_and_logged(folders: Folders, monkeypatch) -> None:
+    """The process exits by itself while a slow disk takes the record, as after a kill by the kernel."""
+    write_kill = Facts.write_kill
+
+    def slowly(facts, *args, **kwargs):
+        os.kill(facts.claim().pid, signal.SIGKILL)
+        time.sleep(0.5)
+        write_kill(facts, *args, **kwargs)
+
+    monkeypatch.setattr(Facts, "write_kill", slowly)
+    async with folders.running() as machine:
+        await machine.launch(folders.python("t1", IGNORES))
+        await running(folders, machine, "t1")
+        killing = asyncio.create_task(machine.kill("t1", why="abort"))
+        await ended(machine, "t1")
+        kill, log = Facts(folders.state, "t1").kill(), folders.log("t1")
+        await killing
+        assert kill is not None
+        assert ("system", "terminating: abort") in log
 
 
 async def test_a_process_that_ignores_sigterm_is_gone_after_the_grace(folders: Folders) -> None:

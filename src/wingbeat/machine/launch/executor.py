@@ -7,6 +7,7 @@ import contextlib
 import errno
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Any
 
 from wingbeat.common.crashpoints import crash_point
@@ -85,7 +86,12 @@ class Executor:
             self.notify(handle.spec.action)
 
     async def _perform_all(self, handle: Handle, instructions: list[Instruction]) -> None:
-        for instruction in instructions:
+        """Records lead a list. Later events wait for them, so a launch is terminal only once they are written."""
+        records = list(takewhile(lambda each: isinstance(each, lifecycle.RecordKill | lifecycle.Log), instructions))
+        async with handle.recording:
+            for record in records:
+                await self._perform(handle, record)
+        for instruction in instructions[len(records) :]:
             if (event := await self._perform(handle, instruction)) is not None:
                 await self._perform_all(handle, self._apply(handle, lifecycle.step(handle.launch, event)))
 

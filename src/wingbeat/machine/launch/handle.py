@@ -40,6 +40,8 @@ class Handle(msgspec.Struct):
     forked: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     """Set once it is running or terminal."""
     ended: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    recording: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
+    """Held while an event's kill record and log lines are written."""
 
     @property
     def spec(self) -> LaunchSpec:
