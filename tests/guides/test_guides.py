@@ -160,7 +160,8 @@ def test_rotating_the_buckets_keys(cluster, user, hosts):
     update, restart = blocks("high-availability.md", "Rotate the bucket's keys")
     cluster.shell(update)
     assert level() == "WARN"
-    cluster.shell(restart)
+    with uninterrupted(user, hosts):  # Kourier still remembers the Ingress of the app that `doctor` has just deleted.
+        cluster.shell(restart)
     user.reconnect()
     assert (
         cluster.shell("kubectl exec -n wingbeat deployment/wingbeat -- sh -c 'echo $FLYTE_AWS_ACCESS_KEY_ID'")
@@ -179,7 +180,7 @@ def test_drain(cluster, user, hosts):
         until(lambda: launches_of_long() == 1, PATIENCE, "the long task runs", 1)
         user.start("drained", "main --seconds 45")
         action, _ = user.child_running("drained")
-    with uninterrupted(user, hosts, replaced=CUSTOM_DOMAIN):
+    with uninterrupted(user, hosts, evicted=CUSTOM_DOMAIN):
         cluster.shell(blocks("pods.md", "Node maintenance")[0].replace("NODE", "node2"), timeout=300)
     user.reconnect()
     assert user.result("drained") == [92]

@@ -32,10 +32,11 @@ def websocket(user, host):
 
 
 @contextlib.contextmanager
-def uninterrupted(user, hosts, replaced=""):
+def uninterrupted(user, hosts, replaced="", evicted=""):
     """Within the block, each kind starts on each host every 12 seconds. All of them must finish.
 
-    Only the host whose own replica is `replaced` may close WebSockets, with the code that asks to reconnect."""
+    Only the host whose own replica is `replaced` may close WebSockets, with the code that asks to reconnect.
+    Knative's proxy does not wait for the WebSockets of a replica that is `evicted`, so those may end without a code."""
     stop, threads, failures, finished = threading.Event(), [], [], Counter()
 
     def call(kind, host):
@@ -46,6 +47,8 @@ def uninterrupted(user, hosts, replaced=""):
         except Exception as error:
             closed = error.rcvd if isinstance(error, ConnectionClosed) else None
             if host == replaced and closed and closed.code == CloseCode.SERVICE_RESTART:
+                return
+            if host == evicted and isinstance(error, ConnectionClosed):
                 return
             failures.append(f"{kind.__name__} to {host}, {began} to {time.strftime('%T')}: {error!r}")
 

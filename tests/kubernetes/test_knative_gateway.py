@@ -21,7 +21,7 @@ from wingbeat.apps import Revision, RevisionPhase, Share
 from wingbeat.apps.backend import Timeouts
 from wingbeat.apps.knative import ingress, objects, routing
 from wingbeat.apps.knative.backend import KnativeBackend
-from wingbeat.apps.knative.certificates import copy_name
+from wingbeat.apps.knative.copies import SECRET, SERVICE
 from wingbeat.apps.knative.guard import Guard
 from wingbeat.apps.knative.objects import PODS, REVISIONS, SERVICES
 from wingbeat.apps.knative.template import Templates, TemplateSettings
@@ -136,7 +136,7 @@ async def test_only_our_own_ingresses_are_public_and_they_lead_to_the_gateway(ba
         if rule["visibility"] == "ExternalIP"
     }
     hosts = (f"{LABEL}.{DOMAIN}", f"old-{LABEL}.{DOMAIN}", "shop.example.org")
-    assert public == {host: ("wingbeat-apps", copy_name(host)) for host in hosts}
+    assert public == {host: (SERVICE.copy_name(host), SECRET.copy_name(host)) for host in hosts}
     assert all(
         objects.KOURIER.items() <= it["metadata"]["annotations"].items() for it in await items(ingress.INGRESSES)
     )

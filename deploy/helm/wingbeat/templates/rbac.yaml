@@ -118,6 +118,11 @@ rules:
     resources: ["ingresses"]
     verbs: ["list", "watch", "create", "patch", "delete"]
   {{- end }}
+  {{- if .Values.appsUrl }}
+  - apiGroups: [""]
+    resources: ["services"]
+    verbs: ["get", "create", "patch"]
+  {{- end }}
   {{- if (hasKey (or .Values.settings (dict )) "kueue") }}
   - apiGroups: ["kueue.x-k8s.io"]
     resources: ["workloads"]

@@ -15,7 +15,7 @@ import msgspec
 
 from wingbeat.apps.backend import Revision
 from wingbeat.apps.knative import objects
-from wingbeat.apps.knative.certificates import copy_name
+from wingbeat.apps.knative.copies import SECRET, SERVICE
 from wingbeat.apps.knative.guard import Guard
 from wingbeat.apps.knative.objects import INGRESSES as INGRESSES
 from wingbeat.apps.knative.objects import KOURIER, SERVICES, Object
@@ -36,9 +36,11 @@ CONFLICT_RETRIES = 8
 
 
 class Gateway(msgspec.Struct, frozen=True):
+    """Describes the Ingresses that lead to the gateway. They work only while `IngressCopies` runs."""
+
     base_domain: str
     tls_secret: str = ""
-    """With a certificate, Kourier terminates TLS and redirects plain HTTP. `CertificateCopies` must run."""
+    """With a certificate, Kourier terminates TLS and redirects plain HTTP."""
     namespace: str = ""
     """The gateway's own, if the apps are in another. Knative wants an Ingress beside its backend."""
     alias_key: bytes = b""
@@ -66,8 +68,9 @@ class Gateway(msgspec.Struct, frozen=True):
         ]
 
     def spec(self, host: str, namespace: str) -> Json:
-        backend = {"serviceName": GATEWAY_SERVICE, "serviceNamespace": namespace, "servicePort": 80, "percent": 100}
-        tls = [{"hosts": [host], "secretName": copy_name(host), "secretNamespace": namespace}]
+        service, secret = SERVICE.copy_name(host), SECRET.copy_name(host)
+        backend = {"serviceName": service, "serviceNamespace": namespace, "servicePort": 80, "percent": 100}
+        tls = [{"hosts": [host], "secretName": secret, "secretNamespace": namespace}]
         path = {"splits": [backend], **({"appendHeaders": {MOVED: "true"}} if self.namespace else {})}
         return {
             "rules": [{"hosts": [host], "visibility": "ExternalIP", "http": {"paths": [path]}}],

@@ -9,9 +9,9 @@ from functools import partial
 from typing import Any
 
 from wingbeat.apps.editors import editor_key
-from wingbeat.apps.knative.certificates import CertificateCopies
+from wingbeat.apps.knative.copies import SECRET, SERVICE, IngressCopies
 from wingbeat.apps.knative.editors import expose
-from wingbeat.apps.knative.ingress import Gateway
+from wingbeat.apps.knative.ingress import GATEWAY_SERVICE, Gateway
 from wingbeat.apps.service import AppServing
 from wingbeat.auth.workloads import IsRunning
 from wingbeat.concurrency.supervisor import Supervisor
@@ -134,10 +134,10 @@ class _OnKubernetes(Assembly):
         if self.settings.apps_gateway_port:
             gateway = Gateway(apps.settings.addresses.base_domain, self.settings.apps_tls_secret)
             self.expose_editor = partial(expose, self.client, self.settings.namespace, gateway)
-        if secret := self.settings.apps_tls_secret:
-            copies = CertificateCopies(self.client, self.settings.namespace, secret, lambda: self.supervisor.leading)
+            originals = {SERVICE: GATEWAY_SERVICE} | ({SECRET: gateway.tls_secret} if gateway.tls_secret else {})
+            copies = IngressCopies(self.client, self.settings.namespace, originals, lambda: self.supervisor.leading)
             self.background("Knative watch", copies.ingresses.run)
-            self.background("certificate copies", copies.run)
+            self.background("ingress copies", copies.run)
         return apps
 
     async def wait(self, stop: asyncio.Event) -> None:

@@ -58,6 +58,8 @@ APP_RULES: Rules = (
     ),
     ("serving.knative.dev", ("revisions",), ("list", "watch", "patch", "delete")),
     ("networking.internal.knative.dev", ("ingresses",), ("list", "watch", "create", "patch", "delete")),
+    # A copy of the gateway's Service for each host name.
+    ("", ("services",), ("get", "create", "patch")),
 )
 """What it asks for besides where it serves apps."""
 
