@@ -17,6 +17,7 @@ from .network import in_thread
 
 BACKLOG = 4096
 FLUSH_SECONDS = 5.0
+FIRST_BYTES_SECONDS = 1.0
 
 
 def _start(function: Callable[[], None]) -> threading.Thread:
@@ -47,6 +48,15 @@ def _abort(connection: socket.socket) -> None:
     with contextlib.suppress(OSError):
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         connection.shutdown(socket.SHUT_RD)
+
+
+def _refuse(connection: socket.socket) -> None:
+    """Reset an accepted connection once its client has begun to send. Clients retry a refused connection and a reset
+    request, but some, such as obstore, give up on a reset between the two."""
+    with contextlib.suppress(OSError):
+        connection.settimeout(FIRST_BYTES_SECONDS)
+        connection.recv(1)
+    _abort(connection)
 
 
 def _accept_own(listener: socket.socket) -> socket.socket:
@@ -82,7 +92,7 @@ class Relay:
                 try:
                     outer = _connect(*destination)
                 except OSError:
-                    return _abort(inner)
+                    return _refuse(inner)
                 return self._splice(inner, outer)
 
         with contextlib.suppress(OSError):
