@@ -369,3 +369,11 @@ def test_reset_all_leaves_nothing_of_a_data_folder(cli: Cli) -> None:
     sealed.chmod(0o500)
     assert cli("reset", "--all", "--yes").code == 0
     assert not cli.data.exists() and not sockets.exists()
+
+
+def test_a_slow_start_is_reported_and_waited_for(cli):
+    program = "import wingbeat.cli.up as up; up.SLOW_START_SECONDS = 0; from wingbeat.cli import main; main()"
+    command = [sys.executable, "-c", program, "up", "--detach", "--port", "0"]
+    done = subprocess.run(command, env=cli.environment(), cwd=cli.home, capture_output=True, text=True, timeout=90)
+    assert f"The server is still starting. Its log is {cli.data / 'server.log'}" in done.stderr
+    assert done.returncode == 0 and "is ready" in done.stdout, done.stderr

@@ -3,8 +3,9 @@
 import re
 
 import pytest
+from tests.support.waiting import until
 from tests.systemd.disk import ROOT
-from tests.systemd.user import HOME
+from tests.systemd.user import HOME, SECONDS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
@@ -16,7 +17,10 @@ def wait_until_ready(user, match: str) -> None:
     def log() -> str:
         return user.guest.attempt(f"journalctl -o cat {match}").output
 
-    user.until(lambda: re.search("is ready|Error", log()), "the server starts")
+    def state() -> str:
+        return user.guest.attempt("ps -eo pid,stat,cgroup:90,args; journalctl -n 60").output
+
+    until(lambda: re.search("is ready|Error", log()), SECONDS, lambda: f"the server starts\n{state()}", interval=3)
     output = log()
     assert "is ready" in output and "Warning" not in output, output
 

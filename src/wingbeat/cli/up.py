@@ -41,7 +41,8 @@ from wingbeat.settings.model import CONFIG_NAME, Settings
 from wingbeat.settings.retired import remove_retired
 from wingbeat.settings.slurm import parse_table
 
-READY_SECONDS = 60.0
+SLOW_START_SECONDS, READY_SECONDS = 30.0, 1800.0
+"""A start can take minutes, with a large migration or a cold network file system."""
 _LOG_VARIABLE = "_WINGBEAT_LOG"
 """How a server in the background learns where its output goes."""
 _TAIL = 15
@@ -349,7 +350,9 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
             ready.append(folder.server() or info)  # It may have added warnings meanwhile.
         return bool(ready) or ended
 
-    in_time = wait_until(check, READY_SECONDS)
+    if not (in_time := wait_until(check, SLOW_START_SECONDS)):
+        echo(f"The server is still starting. Its log is {log}", err=True)
+        in_time = wait_until(check, READY_SECONDS - SLOW_START_SECONDS)
     if ready:
         if ready[0].pid != child.pid:
             _refuse_other_settings(settings, folder, ready[0])
