@@ -185,10 +185,13 @@ def test_a_commit_of_a_connected_sqlite_writer_starts_a_round(server, desk, tmp_
         database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE rates (n); INSERT INTO rates VALUES (2)")
     query = f"sqlite3.connect({str(file)!r}).execute('SELECT sum(n) FROM rates').fetchone()[0]"
     (desk.folder / "knobs.py").write_text(f"import sqlite3\ndef factor():\n    return {query}\n")
-    with desk.piped(server), closing(sqlite3.connect(file)) as database:
+    with desk.piped(server) as dev, closing(sqlite3.connect(file)) as database:
         assert desk.result()[0] == 20
         for total in (30, 40):
+            # A commit is several writes and a sync. A round that starts between them is rightly followed by another.
+            dev.send_signal(signal.SIGSTOP)
             database.executescript("INSERT INTO rates VALUES (1)")
+            dev.send_signal(signal.SIGCONT)
             assert desk.result()[0] == total
             assert desk.read().count("Waiting for a save") == desk.number
 
