@@ -29,6 +29,7 @@ def start_oomd(user):
 
     before = user.guest.run(f"cat {THRASHING_LIMIT}")
     yield start
+    print(user.guest.attempt("oomctl; journalctl -o cat -u systemd-oomd").output)  # Shown after a failure.
     user.guest.run(f"""
         echo {before} >{THRASHING_LIMIT}
         systemctl mask --now systemd-oomd.service systemd-oomd.socket
