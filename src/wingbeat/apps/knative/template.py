@@ -255,7 +255,9 @@ def _scaling(app: AppId, config: Any) -> dict[str, str]:
         result[f"{AUTOSCALING}/max-scale"] = str(config.replicas.max)
     if kind := config.scaling_metric.WhichOneof("metric"):
         target = getattr(config.scaling_metric, kind).target_value
-        result[f"{AUTOSCALING}/metric"] = "rps" if kind == "request_rate" else "concurrency"
+        # With one replica the metric only decides when to scale to zero, and a rate would overlook open WebSockets.
+        by_rate = kind == "request_rate" and config.replicas.max != 1
+        result[f"{AUTOSCALING}/metric"] = "rps" if by_rate else "concurrency"
         result[f"{AUTOSCALING}/target"] = str(target)
     if config.HasField("scaledown_period"):
         period = config.scaledown_period.seconds + config.scaledown_period.nanos / 1e9
