@@ -119,6 +119,12 @@ def test_scaling_becomes_annotations(convert):
     }
 
 
+def test_a_single_replica_is_kept_by_its_open_connections_whatever_the_metric(convert):
+    by_rate = ScalingMetric(request_rate=RequestRate(target_value=7))
+    made = convert(autoscaling=AutoscalingConfig(replicas=Replicas(min=0, max=1), scaling_metric=by_rate))
+    assert annotations(made)["autoscaling.knative.dev/metric"] == "concurrency"
+
+
 @pytest.mark.parametrize(("seconds", "text"), [(6, "6s"), (60, "1m0s"), (3600, "1h0m0s")])
 def test_the_time_until_an_app_is_scaled_down_is_written_as_go_does(convert, seconds, text):
     made = convert(autoscaling=AutoscalingConfig(scaledown_period=Duration(seconds=seconds)))
