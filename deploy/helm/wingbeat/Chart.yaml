@@ -1,5 +1,5 @@
 apiVersion: v2
 name: wingbeat
 description: A back end for the Flyte 2 SDK, or a replacement for Flyte's executor
-version: 0.6.0-dev
-appVersion: 0.6.0.dev0
+version: 0.6.0
+appVersion: 0.6.0
