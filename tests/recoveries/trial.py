@@ -166,4 +166,5 @@ class Site:
                     self.server.ask("signal", run=name, action=action["id"], value=int(dashboard.read_text()))
 
     def _actions(self, name):
-        return self.server.actions(name) if name in self.server.ask("runs") else []
+        newest = self.server.ask("runs", sort_by=("created_at", "desc"))
+        return self.server.actions(name) if name in newest else []
