@@ -15,13 +15,17 @@ LARGE_FILE = "/var/tmp/larger-than-memory"
 
 @pytest.fixture
 def start_oomd(user):
-    """Ubuntu's limit is 50% for 20 seconds. The emulated guest spends too much time computing to reach that."""
+    """Ubuntu's limit is 50% for 20 seconds. The emulated guest spends too much time computing to reach that.
+
+    `MemoryHigh` makes the task reclaim pages itself. What kswapd reclaims in the background does not count as pressure.
+    """
 
     def start() -> None:
         user.guest.write(OOMD_SETTINGS, "[OOM]\nDefaultMemoryPressureDurationSec=2s\n")
         user.guest.run(f"""
             echo 0 >{THRASHING_LIMIT}
             systemctl unmask systemd-oomd.service systemd-oomd.socket
+            systemctl set-property --runtime {MANAGER} MemoryHigh=1G
             systemctl set-property --runtime {MANAGER} ManagedOOMMemoryPressure=kill ManagedOOMMemoryPressureLimit=5%
             systemctl start systemd-oomd
         """)
@@ -33,6 +37,7 @@ def start_oomd(user):
     user.guest.run(f"""
         echo {before} >{THRASHING_LIMIT}
         systemctl mask --now systemd-oomd.service systemd-oomd.socket
+        systemctl set-property --runtime {MANAGER} MemoryHigh=infinity
         systemctl revert {MANAGER}
         rm -f {OOMD_SETTINGS} {LARGE_FILE}
     """)
