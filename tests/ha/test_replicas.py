@@ -128,13 +128,14 @@ async def test_any_replica_answers(replicas, node):
         await call(two, "flyteidl2.workflow.RunService/AbortRun", runId=run)
         for watch in watches:
             assert b"ACTION_PHASE_ABORTED" in await watch.aread()
+        await until(lambda: list((replicas.folder / "storage" / "logs").rglob("a0/1/*.held-a0-0.log")))
         node.logs.clear()  # Only the archive has the log now.
         for replica in replicas.running:
             log = await stream(replica, "dataproxy.DataProxyService/TailLogs", actionId=root)
             assert b"taking off" in await log.aread()
         assert "taking off" in await replicas.flyte("get", "logs", "held")
 
-        key = (await call(one, "wingbeat/users/add", name="grace"))["key"]
+        key = (await call(one, "wingbeat/users/add", name="grace", roles={"default": "viewer"}))["key"]
         async with replicas.http() as browser:
             del browser.headers["authorization"]
             await browser.post(f"{two.url}/login", data={"key": key})
@@ -147,7 +148,6 @@ async def test_any_replica_answers(replicas, node):
             await call(leader, "wingbeat/users/revoke", name="grace")
             assert await statuses() == {401}
 
-    assert list((replicas.folder / "storage" / "logs").rglob("a0/1/*.held-a0-0.log"))
     where = "--endpoint", f"http://127.0.0.1:{one.ports[0]}", "--data-dir", one.folder
     await replicas.command("wingbeat", "prune", "held", "--yes", *where)
-    assert list((replicas.folder / "storage" / "logs").rglob("*.log")) == []
+    assert list((replicas.folder / "storage" / "logs").rglob("*.log*")) == []
