@@ -2,13 +2,14 @@
 
 import asyncio
 import contextlib
+import datetime as dt
 import itertools
 import math
 
 import pytest
 
 from wingbeat.concurrency.supervisor import cancel
-from wingbeat.database import remove_record
+from wingbeat.database import insert_record, remove_record
 from wingbeat.kubernetes.client import MERGE
 from wingbeat.logs import PageRequest, saving
 from wingbeat.logs.archive import DROPPED, JobLogs
@@ -16,7 +17,7 @@ from wingbeat.logs.launches import END_MISSING
 from wingbeat.logs.rotation import GAP, ROTATED
 from wingbeat.plugins.operators import RAY
 from wingbeat.plugins.pod import PodSettings, nodes
-from wingbeat.resources import ActionPhase
+from wingbeat.resources import ActionPhase, ActionRecord
 from wingbeat.server.kubernetes import log_saver, podlogs
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PODS, PodLogs
@@ -237,6 +238,22 @@ async def test_an_abort_keeps_what_is_printed_in_the_grace_period_too(cluster):
     await cluster.archived("working", "terminating")
     await cluster.deleted(name)
     assert await cluster.log() == ["working", "terminating"]
+
+
+@pytest.mark.parametrize("name_is_reused", [False, True])
+@pytest.mark.parametrize("lines", [(), ("working",)])
+async def test_a_run_that_is_pruned_in_the_grace_period_leaves_no_log(cluster, lines, name_is_reused):
+    name = await cluster.running(*lines)
+    await cluster.abort()
+    await cluster.database.write(lambda c: remove_record(c, ROOT))
+    await cluster.logs.remove(RUN)
+    if name_is_reused:
+        later = ActionRecord(id=ROOT, created_at=dt.datetime.now(dt.UTC))
+        await cluster.database.write(lambda c: insert_record(c, later))
+    await cluster.prints(name, "terminating", last=True)
+    await cluster.deleted(name)
+    await asyncio.gather(*cluster.archive._tasks)
+    assert await cluster.storage.list(cluster.storage.join("logs")) == []
 
 
 async def test_a_log_past_the_limit_keeps_its_start_and_its_end(cluster, monkeypatch):

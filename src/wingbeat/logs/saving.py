@@ -7,6 +7,7 @@ import datetime as dt
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from wingbeat.execution.credentials import redact
 from wingbeat.logs.archive import format_line, parse_line, part_uri, stored_log
@@ -76,17 +77,27 @@ class _Part:
     """Of what is stored."""
 
 
+class Destination(NamedTuple):
+    """Where a log is stored, and how to tell that its run has been pruned since."""
+
+    uri: str
+    is_pruned: Callable[[], Awaitable[bool]]
+
+
 class SavedLog:
     """Takes lines in the kubelet's format. They are not parsed, which would triple the cost.
 
     A line stays in memory until its part is full and stored. A `store` that fails or is cancelled loses nothing, and
-    the next one goes on. `locate` gives the log's URI, or None if nobody wants it. Unless it is `new`, an earlier
-    leader may have stored its start. `started` is the container's start, for a log that has one to itself."""
+    the next one goes on. `locate` gives None if nobody wants the log. Unless it is `new`, an earlier leader may have
+    stored its start. `started` is the container's start, for a log that has one to itself.
+
+    An aborted pod prints until its grace period ends, and its run can be pruned by then. Pruning removes the records
+    before the logs, so a check after each write finds whatever it has missed."""
 
     def __init__(
         self,
         storage: Storage,
-        locate: Callable[[], Awaitable[str | None]],
+        locate: Callable[[], Awaitable[Destination | None]],
         memory: Memory,
         *,
         new: bool,
@@ -94,7 +105,7 @@ class SavedLog:
     ) -> None:
         self._storage, self._locate, self._memory, self._started = storage, locate, memory, started
         self._lock = asyncio.Lock()
-        self._uri: str | None = None
+        self._destination: Destination | None = None
         self._loaded = new
         self._inherited: Position | None = None
         """The end of what an earlier leader has stored, until the first line after it."""
@@ -135,9 +146,10 @@ class SavedLog:
         async with self._lock:
             if self.closed:
                 return None
-            if (uri := self._uri or await self._locate()) is None:
+            self._destination = self._destination or await self._locate()
+            if self._destination is None:
                 return self.close()
-            self._uri = uri
+            uri, is_pruned = self._destination
             if not self._loaded and not await self._load(uri):
                 return self.close()
             if final:
@@ -154,9 +166,16 @@ class SavedLog:
                 await self._put(uri, self._open)
             if final and self._open.uri:
                 await self._storage.put(uri, b"")
-            if final:
+            if await is_pruned():
+                await self._remove(uri)
+            elif final:
                 self.close()
         return None
+
+    async def _remove(self, uri: str) -> None:
+        for each in filter(None, [uri, *(part.uri for part in (*self._stored, self._open))]):
+            await self._storage.delete_prefix(each)
+        self.close()
 
     async def _put(self, uri: str, part: _Part) -> None:
         size, first = len(part.data), parse_line(bytes(part.data[: part.data.find(b" ") + 1]))

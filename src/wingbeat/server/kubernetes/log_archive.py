@@ -17,17 +17,17 @@ import structlog
 from prometheus_client import Counter
 
 from wingbeat.concurrency.supervisor import cancel
-from wingbeat.database import Connection, Database, get_record
+from wingbeat.database import Connection, Database, DatabaseUnavailable, get_record
 from wingbeat.logs import LogUnavailable
 from wingbeat.logs.archive import JobLogs, format_line
 from wingbeat.logs.base import EPOCH
 from wingbeat.logs.launches import Launch, unavailable
 from wingbeat.logs.pods import ContainerLog
-from wingbeat.logs.saving import SavedLog
+from wingbeat.logs.saving import Destination, SavedLog
 from wingbeat.logs.splitting import Opened, Splitter
 from wingbeat.plugins.pod import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_POOL, Cluster, Pod
 from wingbeat.plugins.pod.launches import Launched
-from wingbeat.resources import DEFAULT_ORG, ActionId, RunId
+from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, ActionId, RunId
 from wingbeat.server.kubernetes.log_masks import PodLogMasks
 from wingbeat.server.kubernetes.log_saver import BACKOFF, Limits, LogSaver, OwnLog
 from wingbeat.server.kubernetes.podlogs import (
@@ -50,8 +50,29 @@ RUNS_PER_SHARED_POD = 64
 """Whose masks are kept."""
 
 
+class _PruneCheck:
+    """Tells whether a run has been pruned: its record, once seen, is gone or belongs to a later run of that name.
+
+    A record that was never seen may still be on its way, and nothing is pruned while the database is down."""
+
+    def __init__(self, database: Database | None, run: RunId) -> None:
+        self._database, self._root = database, run.action(ROOT_ACTION)
+        self._created: dt.datetime | None = None
+
+    async def __call__(self) -> bool:
+        if self._database is None:
+            return False
+        try:
+            record = await self._database.read(lambda c: get_record(c, self._root))
+        except DatabaseUnavailable:
+            return False
+        created = record.created_at if record else None
+        self._created = self._created or created
+        return created != self._created
+
+
 class LogArchive:
-    """`database` tells which actions of a shared pod still exist; without one, all are archived."""
+    """`database` tells which runs have been pruned; without one, all logs are archived."""
 
     def __init__(self, cluster: Cluster, logs: JobLogs, database: Database | None) -> None:
         self._cluster, self._logs, self._database = cluster, logs, database
@@ -64,7 +85,7 @@ class LogArchive:
         self._complete: set[str] = set()
         self._ended: dict[str, set[tuple[ActionId, int]]] = {}
         """By the name of a shared pod, the attempts that have just ended there."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[object]] = set()
         ARCHIVED.labels("failed")
 
     def attach(self) -> None:
@@ -143,7 +164,7 @@ class LogArchive:
         tried = self._awaited[uid] = self._savers[uid].save(ended=ended, going=going)
         return tried
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, object]) -> None:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -184,16 +205,23 @@ class LogArchive:
 
     def _own_log(self, pod: Pod, id: ActionId, *, new: bool) -> OwnLog:
         attempt, name, container = label_number(pod, LABEL_ATTEMPT), pod.metadata.name, started_container(pod)
+        is_pruned = self._prune_check(id.run_id)
 
-        async def locate() -> str:
+        async def locate() -> Destination:
             if not has_task_log(pod):
-                return self._logs.uri(id, attempt, name)
+                return Destination(self._logs.uri(id, attempt, name), is_pruned)
             created = pod.metadata.creation_timestamp or EPOCH
-            return self._logs.launch_uri(id, attempt, name, created, label_number(pod, LABEL_GENERATION))
+            uri = self._logs.launch_uri(id, attempt, name, created, label_number(pod, LABEL_GENERATION))
+            return Destination(uri, is_pruned)
 
         states = (each.state.running or each.ended for each in pod.status.container_statuses if each.name == container)
         started = next((state.started_at for state in states if state), None)
         return OwnLog(SavedLog(self._logs.storage, locate, self._limits.memory, new=new, started=started))
+
+    def _prune_check(self, run: RunId) -> _PruneCheck:
+        check = _PruneCheck(self._database, run)
+        self._spawn(check())  # It must see the record before a prune can remove it.
+        return check
 
     async def _archived(self, id: ActionId, attempt: int, pod: str) -> list[Launch]:
         async with asyncio.timeout(self._limits.storage_seconds):
@@ -204,9 +232,11 @@ class LogArchive:
     def _splitter(self, pod: Pod, *, new: bool) -> Splitter:
         labels = pod.metadata.labels
 
-        async def locate(launch: Opened) -> str | None:
-            id = await self._identity(pod, launch.run, launch.action)
-            return self._logs.launch_uri(id, launch.attempt, pod.metadata.name, launch.at) if id else None
+        async def locate(launch: Opened) -> Destination | None:
+            if (id := await self._identity(pod, launch.run, launch.action)) is None:
+                return None
+            uri = self._logs.launch_uri(id, launch.attempt, pod.metadata.name, launch.at)
+            return Destination(uri, self._prune_check(id.run_id))
 
         def open_log(launch: Opened) -> SavedLog:
             return SavedLog(self._logs.storage, functools.partial(locate, launch), self._limits.memory, new=new)
@@ -233,12 +263,15 @@ class LogArchive:
                 return
             try:
                 for id, attempt in attempts:
-                    if not await self._archived(id, attempt, name):
+                    if not await self._archived(id, attempt, name) and await self._has_record(id):
                         line = unavailable(name, "the pod was deleted before its log could be archived", ended)
                         await self._logs.put_launch(id, attempt, format_line(line) + b"\n", pod=name, started=ended)
                 return
             except Exception as error:
                 _report(name, error)
+
+    async def _has_record(self, id: ActionId) -> bool:
+        return self._database is None or await self._database.read(lambda c: get_record(c, id)) is not None
 
     async def _identity(self, pod: Pod, run: str, action: str) -> ActionId | None:
         """None if the run was pruned."""
