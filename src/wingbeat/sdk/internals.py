@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from .client import launcher, requirements, resident
+from .client import bundle_files, launcher, requirements, resident
 from .client.internals import FEATURES as CLIENT_FEATURES
 from .client.internals import LOGIN
 from .modules import ERROR_CONVERTERS, LOADERS, PROGRAMS
@@ -128,6 +128,9 @@ FEATURES = {
     "apps acting as their caller": Feature(
         ("async flyte._initialize:_initialize_client(auth_type,endpoint,insecure)",),
         "`flyte.init_passthrough()` is refused",
+    ),
+    bundle_files.TASK_BUNDLES: Feature(
+        bundle_files.BUNDLE_CACHE, "`flyte.run` in a task or app may fail for a day after the data folder has changed"
     ),
     "wingbeat run": Feature(launcher.NEEDS, "the command refuses to submit; `flyte run` and `wingbeat watch` work"),
     "requirements of a run": Feature(requirements.NEEDS, "`wingbeat run` does not warn about what the server lacks"),

@@ -10,7 +10,7 @@ from importlib import import_module
 from importlib.metadata import entry_points
 
 from . import internals
-from .client import plugin
+from .client import bundle_files, plugin
 from .filesystem.roots import STORAGE_VARIABLE
 from .guards import install_or_refuse
 from .replay import hooks as replay
@@ -32,6 +32,9 @@ def _patch(*, main: bool) -> dict[str, str]:
         replay.install()
         problems[termination.FEATURE] = termination.install()
     plugin.register_shared()
+    if bundle_files.TASK_BUNDLES not in internals.installed() and not internals.problem(bundle_files.TASK_BUNDLES):
+        internals.installed().add(bundle_files.TASK_BUNDLES)
+        bundle_files.bypass_bundle_cache()  # It is in the home folder, which outlives the task on a host or on Slurm.
     return {feature: problem for feature, problem in problems.items() if problem}
 
 

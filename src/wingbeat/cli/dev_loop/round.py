@@ -97,7 +97,7 @@ class RoundSession(RunSession):
 
     def execute(self, *, afresh: bool) -> None:
         self._workflow.sdk.revive()
-        resident.bypass_bundle_cache()
+        bundle_files.bypass_bundle_cache()
         bundle_files.observe_bundles(self._report_bundle)
         if afresh:
             resident.overwrite_task_cache(except_task=launcher.IMAGE_TASK)

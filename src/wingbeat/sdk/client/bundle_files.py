@@ -1,4 +1,4 @@
-"""Reports which files the SDK puts into a code bundle."""
+"""Reports which files the SDK puts into a code bundle, and has it upload them every time."""
 
 from __future__ import annotations
 
@@ -12,6 +12,18 @@ from ..bundle_packages import packages_of
 from ..needs import replace
 
 BUNDLE_LIST = "def flyte._code_bundle.bundle:list_files_to_bundle"
+BUNDLE_CACHE = (
+    "def flyte._code_bundle.bundle:_read_bundle_cache",
+    "def flyte._code_bundle.bundle:_write_bundle_cache",
+)
+TASK_BUNDLES = "bundles of runs that a task starts"
+
+
+def bypass_bundle_cache() -> None:
+    """The SDK hashes the files, and packs them later. A save in between would store new code under the old hash for a
+    day, so that undoing the edit would run the wrong code. Its entries also outlive a reset of the server."""
+    for need in BUNDLE_CACHE:
+        replace(need, lambda original: lambda *args, **kwargs: None)
 
 
 def observe_bundles(report: Callable[[Path, list[Path], set[str]], None]) -> None:

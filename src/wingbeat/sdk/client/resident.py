@@ -12,9 +12,8 @@ from importlib import import_module
 from typing import Any
 
 from ..needs import replace
-from .bundle_files import BUNDLE_LIST
+from .bundle_files import BUNDLE_CACHE, BUNDLE_LIST
 
-_CACHE = ("def flyte._code_bundle.bundle:_read_bundle_cache", "def flyte._code_bundle.bundle:_write_bundle_cache")
 _START = "async flyte._run:_Runner._run_remote"
 _LOAD = "def flyte.cli._common:ObjectsPerFileGroup.get_command"
 _FIND_TASKS = "def flyte.cli._run:TaskPerFileGroup._filter_objects(module)"
@@ -22,7 +21,7 @@ _WATCH_APP = "syncify flyte.remote:App.watch"
 _ROUTINE_WARNINGS = ("Deployed App", "No changes in the App", "Not in a git repository")
 NEEDS = (
     BUNDLE_LIST,
-    *_CACHE,
+    *BUNDLE_CACHE,
     _START,
     _LOAD,
     "attribute flyte._run:_Runner._overwrite_cache",
@@ -44,13 +43,6 @@ LATE_IMPORTS = (
     "google.protobuf.json_format",
 )
 """Every submission imports these. They only save time, and are skipped if missing."""
-
-
-def bypass_bundle_cache() -> None:
-    """The SDK hashes the files, and packs them later. A save in between would store new code under the old hash for a
-    day, so that undoing the edit would run the wrong code. Its entries also outlive a reset of the server."""
-    for need in _CACHE:
-        replace(need, lambda original: lambda *args, **kwargs: None)
 
 
 def before_loading(prepare: Callable[[], None]) -> None:
